@@ -1,5 +1,7 @@
 //! The native part of the Python package `fencepost`.
 //!
+//! This crate is not a public API, so any release can change it.
+//!
 //! It translates between Python and the crate `fencepost`, and holds no logic of locks. The classes that users see are
 //! in `fencepost/`; they get everything from here.
 //!

@@ -19,7 +19,7 @@ use crate::locked;
 
 /// How many records can wait for Python. Beyond that, the oldest ones are dropped.
 const MAX_RECORDS: usize = 1_000;
-/// The same for samples. A lock makes four to ten.
+/// The same for samples. Taking and releasing one lock produces four to ten of them.
 const MAX_SAMPLES: usize = 100_000;
 
 /// A log record: the level as `logging` counts, the name of the logger, and the message.

@@ -1,4 +1,7 @@
 //! Rate limits and fenced resources, which work on the user's own files, keys and tables.
+//!
+//! Files are read and written here. For Redis and PostgreSQL, `fencepost/rates.py` sends the scripts and statements
+//! itself, through the user's own connection, and this module only provides their text and their arithmetic.
 
 use std::{io, path::PathBuf};
 
@@ -14,6 +17,7 @@ use pyo3::{IntoPyObjectExt, prelude::*};
 
 use crate::{call::Call, errors, spans::Span};
 
+/// A limit of `count` requests `per` period, plus a burst.
 #[pyclass(frozen, module = "fencepost._native")]
 pub(crate) struct Rate(rate::Rate);
 
@@ -24,30 +28,36 @@ impl Rate {
         rate::Rate::new(count, per.0, burst).map(Self).map_err(|error| errors::raised(py, &error))
     }
 
+    /// The time between two evenly spaced requests, and the time that a whole burst is worth, in microseconds.
     #[getter]
     fn micros(&self) -> (i64, i64) {
         bindings::micros(self.0)
     }
 
+    /// Turns a server's reply into the [`fields`] of a decision. For an allowed request, `micros` is the unused part of
+    /// the burst, and for a denied one, it is the time to wait.
     fn decide(&self, allowed: bool, micros: i64) -> (bool, u32, f64) {
         fields(bindings::decide(self.0, allowed, micros))
     }
 
+    /// The warning for a key whose stored time lay beyond the burst, unless this process has logged it already.
     fn clamping_warning(&self) -> Option<String> {
         bindings::clamping_warning(self.0)
     }
 
-    fn ask_directory(&self, directory: PathBuf, key: String, count: u32, cleanup: bool) -> Call {
+    /// Decides about so many `requests` at once, by the counters in `directory`.
+    fn ask_directory(&self, directory: PathBuf, key: String, requests: u32, cleanup: bool) -> Call {
         let rate = self.0;
         on_files(move || {
             let rates = Rates::open(directory)?;
             let rates = if cleanup { rates } else { rates.without_cleanup() };
-            Ok(fields(rates.ask(&key, rate, count)?))
+            Ok(fields(rates.ask(&key, rate, requests)?))
         })
     }
 }
 
-/// The fields of `fencepost.rates.Decision`.
+/// The fields of `fencepost.rates.Decision`: whether the request is allowed, how many more would be allowed now, and
+/// the seconds until a denied one may be repeated.
 fn fields(decision: Decision) -> (bool, u32, f64) {
     match decision {
         Decision::Through { left } => (true, left, 0.0),
@@ -55,12 +65,14 @@ fn fields(decision: Decision) -> (bool, u32, f64) {
     }
 }
 
+/// PostgreSQL's statements that create the table, count a request, read a key's backlog, and remove expired keys.
 #[pyfunction]
 pub(crate) fn rate_statements(table: &str) -> [String; 4] {
-    let [create, count, look] = bindings::rate_statements(table);
-    [create, count, look, bindings::rate_cleanup(table)]
+    let [create_table, count_request, read_backlog] = bindings::rate_statements(table);
+    [create_table, count_request, read_backlog, bindings::rate_cleanup(table)]
 }
 
+/// The Redis key that keeps the newest fence of `key`.
 #[pyfunction]
 pub(crate) fn fence_key(py: Python<'_>, key: &str) -> PyResult<String> {
     bindings::fence_key(key).map_err(|error| errors::invalid(py, error.to_string()))

@@ -1,5 +1,7 @@
 //! The `fencepost` CLI: runs jobs under a lock, takes locks for scripts, shows and breaks them.
 //!
+//! Its interface is the command line. No Rust item in this crate is a public API.
+//!
 //! Each module uses only those after it in this list, which a test enforces:
 //!
 //! 1. `command_line` reads the arguments, and `commands` has a module for each subcommand.

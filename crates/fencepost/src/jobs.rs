@@ -127,7 +127,7 @@ pub struct Job {
     /// The schedule that a timer has loaded last, which a run on an old host does not overwrite.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded: Option<Loaded>,
-    /// The change before `loaded`, if its hosts may be the newer ones. Only the service of 0.1.6 stores it.
+    /// The change before `loaded`, if its hosts may be the newer ones. Only older records have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     loaded_before: Option<Loaded>,
     /// Other schedules that clients of the service have asked about.
@@ -184,7 +184,7 @@ pub struct Run {
     /// The rest of its maximum hold time at its start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     max_hold_ms: Option<u64>,
-    /// Whether it had neither a period nor a schedule, as a manual run. Records of 0.1.2 lack this field.
+    /// Whether it had neither a period nor a schedule, as a manual run. Older records lack this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_untimed: bool,
     /// Whether other runs can hold its lock too.

@@ -1,17 +1,6 @@
 //! Fencepost as a service: locks over HTTP, for programs in any language.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use fencepost::Locks;
-//! use fencepost_serve::{Config, Service};
-//!
-//! let locks = Locks::builder("redis://10.0.0.5").observed().open().await?;
-//! let service = Service::bind(locks, Config::default()).await?;
-//! println!("locks at {}", service.address());
-//! service.run(std::future::pending()).await; // until the future completes
-//! # Ok(())
-//! # }
-//! ```
+//! Its interface is HTTP. This crate is not a public Rust API, so any release can change it.
 //!
 //! `fencepost serve` runs it. The manual has a page about it, docs/reference/http-service.md; the service describes
 //! itself at `/openapi.json`.

@@ -60,7 +60,7 @@ pub(crate) async fn list(
 }
 
 impl Filter {
-    /// Also returns a warning about unknown parameters, which earlier versions ignored.
+    /// Also returns a warning about unknown parameters, which have no effect.
     fn parse(query: &str) -> Result<(Self, Option<&'static str>), Problem> {
         let mut filter = Self::default();
         let mut warning = None;

@@ -86,7 +86,7 @@ fn it_warns_of_the_proc_of_another_namespace() {
     assert!(finished.stderr.contains("/proc belongs to another pid namespace"), "{}", finished.stderr);
 }
 
-/// The clock of a time namespace has an offset. In the second run there, the cell is as release 0.1.0 wrote it: with
+/// The clock of a time namespace has an offset. In the second run there, the cell has an older format, with
 /// the host's boot id, and an expiry that has passed by the host's clock.
 #[test]
 #[ignore = "needs user namespaces"]

@@ -52,7 +52,7 @@ fn a_history_has_one_verdict_and_says_apart_whether_the_data_stayed_right() {
             let facts = serde_json::json!([result["verdict"], result["two_holders"], result["data_intact"]]);
             assert_eq!(facts, serde_json::json!(["DOUBLE-GRANT", true, is_intact]), "{result}");
         }
-        cell["trials"][0]["verdict"] = "OVERLAP-FENCED".into(); // as 0.1.4 stored it
+        cell["trials"][0]["verdict"] = "OVERLAP-FENCED".into(); // as in older results
     }
 
     let report = |results: String| {
@@ -134,7 +134,7 @@ fn an_unknown_scenario_or_store_names_the_nearest() {
     assert!(refused.stderr.contains("did you mean kleppmann-pause?"), "{}", refused.stderr);
     let refused = world.finish(&["lab", "list", "--store", "rediss"]);
     assert_eq!(refused.code, 64);
-    assert!(refused.stderr.contains("redis"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("did you mean redis?"), "{}", refused.stderr);
     // The laboratory never touches the user's own store.
     let listed = world.finish(&["lab", "list"]);
     assert_eq!(listed.code, 0);

@@ -63,8 +63,8 @@ impl Jobs {
         TickLog::edit(&cell, &mut |tick_log| tick_log.end_pause(wall_unix_ms(cell.clock()))).await
     }
 
-    /// For `fencepost break`: how many more runs the last tick that has begun may have. `None` if a release before
-    /// 0.1.5 has begun it, which does not store its limit.
+    /// For `fencepost break`: how many more runs the last tick that has begun may have. `None` for an older
+    /// entry, which lacks the limit.
     #[doc(hidden)]
     pub async fn attempts_left(&self, name: &LockName) -> Result<Option<u32>, Error> {
         Ok(self.tick_log(name).await?.attempts_left(wall_unix_ms(&*self.client.clock)))

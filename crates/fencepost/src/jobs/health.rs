@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_after_a_success_is_no_trial_although_0_1_6_has_marked_it_as_one() {
+    fn a_failure_after_a_success_is_no_trial_although_an_older_record_marks_it_as_one() {
         let by_hand = |outcome, started| run(outcome, started, json!({"is_untimed": true}));
         let mut success = by_hand("succeeded", FRIDAY - DAY_MS);
         success["id"] = json!(2);

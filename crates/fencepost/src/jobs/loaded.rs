@@ -22,7 +22,7 @@ pub(super) const ROLLOUT_MS: u64 = 3_600_000;
 /// A job with a shorter interval often has a tick within the restart that changes its schedule. That is worth no alarm.
 const RARE_MS: u64 = 3_600_000;
 
-/// The schedule that a timer has loaded last. Releases before 0.1.6 store only the first three fields.
+/// The schedule that a timer has loaded last. Older records have only the first three fields.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Loaded {
     schedule: String,
@@ -157,7 +157,7 @@ impl Job {
         let last_start = self.last_scheduled_start();
         if !loaded.is(&stored, now_unix_ms) {
             if last_start <= loaded.since_unix_ms {
-                // If a host of 0.1.5 has loaded the schedule, it has stored no `Change`, so work that out now.
+                // Older records lack the `Change`, so work that out now.
                 loaded.change.get_or_insert_with(|| Change {
                     allowed_delay_ms: self.allowed_delay_ms,
                     missed_unix_ms: self.missed_tick(loaded.since_unix_ms),

@@ -67,7 +67,7 @@ impl Jobs {
 
     /// For `fencepost cron`: the pause that the successor of `old` has inherited, while it lasts.
     ///
-    /// A host of 0.1.6 copies a pause without its origin, so this call adds that.
+    /// In older records, a copied pause lacks its origin, so this call adds that.
     #[doc(hidden)]
     pub async fn inherited_pause(&self, old: &Job) -> Result<Option<Pause>, Error> {
         let now = wall_unix_ms(&*self.client.clock);

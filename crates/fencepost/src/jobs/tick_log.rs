@@ -60,10 +60,10 @@ pub(crate) struct TickLog {
 pub(crate) struct Entry {
     pub(crate) tick_unix_ms: u64,
     pub(crate) attempt: u32,
-    /// The job's limit on that host. Releases before 0.1.5 leave it out.
+    /// The job's limit on that host. Older entries lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) attempts: Option<u32>,
-    /// How many stopped runs of the tick did not count. Releases before 0.1.6 and jobs with one attempt leave it out.
+    /// How many stopped runs of the tick did not count. Older entries and those of a job with one attempt lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) stops: Option<u32>,
     pub(crate) schedule: String,

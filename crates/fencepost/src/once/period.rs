@@ -75,7 +75,7 @@ pub struct OncePer {
 pub(super) struct Taken {
     claimant: Claimant,
     since_unix_ms: u64,
-    /// The period of that client, after which the cell expires. Earlier versions did not store it.
+    /// The period of that client, after which the cell expires. Older records lack it.
     #[serde(default)]
     period_ms: u64,
 }

@@ -3,8 +3,8 @@
 //! # Design
 //!
 //! **A second cell remembers the last turn beyond its period.** A tick reads it before and after the wait, so it needs
-//! no clock to see that another host has done the work. Rejected: a longer life for the period's own cell, which
-//! earlier versions would take for a longer period.
+//! no clock to see that another host has done the work. Rejected: a longer life for the period's own cell, whose
+//! expiry is what ends the period.
 
 use fencepost_core::{cells::Version, error::Error};
 

@@ -2,7 +2,8 @@
 //!
 //! A transaction *states* its leases by putting their names and fences into session settings, where the triggers of a
 //! strict table read them. The dialects write those settings themselves rather than call `fencepost_advance` and
-//! `fencepost_add_fence`, because a database that Fencepost 0.1.2 has prepared lacks those routines.
+//! `fencepost_add_fence`, because a database with only *older tables* lacks those routines. The stores' fixtures
+//! `strict_0_1_2.sql` show such a table, which understands one lease and does not record who wrote a row.
 
 #![allow(unreachable_pub)] // the sealed trait and its arguments must be `pub`
 

@@ -90,9 +90,9 @@ impl Dialect for MySql {
     fn begin_work(db: &mut MySqlConnection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             Self::run_text(db, "COMMIT AND CHAIN").await?;
-            // On MariaDB, the routines of 0.1.2 count each failed statement as a new transaction, so `end_work` needs
+            // On MariaDB, the older routines count each failed statement as a new transaction, so `end_work` needs
             // a savepoint as a second proof that this one is still open. A database has those routines only if all its
-            // tables are of 0.1.2, and such tables show no writer.
+            // tables are older ones, and such tables show no writer.
             if !shapes.iter().any(|shape| shape.shows_writer) {
                 Self::run_text(db, "SAVEPOINT fencepost_work").await?;
             }
@@ -138,7 +138,7 @@ impl Dialect for MySql {
     }
 }
 
-/// Whether the column `fencepost_lock` is readable. A view or a grant can hide it, and a table of 0.1.2 has none.
+/// Whether the column `fencepost_lock` is readable. A view or a grant can hide it, and an older table has none.
 async fn shows_writer(db: &mut MySqlConnection, table: &str) -> Result<bool, Error> {
     match MySql::run(db, vec![Part::Sql(format!("SELECT fencepost_lock FROM {table} LIMIT 0"))]).await {
         Err(Error::Database(_)) => Ok(false),
@@ -163,7 +163,7 @@ async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), Erro
 
 /// Writes the leases into `@fencepost_leases`, and must follow [`set_fence`]. To save a round trip, it also copies the
 /// transaction's number into `@fencepost_stated_in` for [`state_again`]. With several leases, it then clears
-/// `@fencepost_transaction`, so that the tables of 0.1.2, which understand only one lease, reject all writes.
+/// `@fencepost_transaction`, so that older tables, which understand only one lease, reject all writes.
 async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), Error> {
     let start =
         sql("SELECT CAST(@fencepost_transaction AS SIGNED), CONCAT(CAST(@fencepost_transaction AS SIGNED), CAST(");

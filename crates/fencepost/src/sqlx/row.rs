@@ -199,7 +199,7 @@ impl<'a, DB: Database> Row<'a, DB> {
             Err(error) => error,
         };
 
-        // A table of 0.1.2 finds no fence in a transaction with several leases.
+        // An older table finds no fence in a transaction with several leases.
         match error.as_database_error().and_then(|reply| reply.code()).as_deref() {
             Some("FP010" | "45FP3") => Err(Error::Invalid(format!(
                 "{} is too old for several leases, so nothing is written; upgrade it with `fencepost fence-table --strict`",

@@ -301,7 +301,7 @@ async fn a_host_with_another_schedule_or_zone_gets_a_warning() {
     }
 }
 
-/// Stores a tick log as 0.1.3 writes it, with a success for each of these hours.
+/// Stores a tick log in its oldest format, with a success for each of these hours.
 async fn store_successes(locks: &Locks<Correctness>, hours: impl Iterator<Item = u64>) {
     let rest = r#""attempt":1,"schedule":"0 * * * *","time_zone":"UTC","by":{"host":"h","pid":7,"user":"u"},"grant":5"#;
     let entry =

@@ -66,7 +66,7 @@ async fn dropped_fenced_calls_leave_no_sessions_waiting_on_mysql_and_mariadb() {
         blocker.commit().await.expect("no other session was ended");
         fenced(&pool, &rows, async |_| Ok::<_, Error>(())).await.unwrap();
 
-        // Asking for the session's id must not make a call longer than it was in 0.1.7.
+        // Asking for the session's id must not add a statement to a call.
         let before = statements(&pool).await;
         fenced(&pool, &rows, async |_| Ok::<_, Error>(())).await.unwrap();
         assert_eq!(statements(&pool).await - before - 1, 16);

@@ -28,7 +28,7 @@ pub(crate) fn static_sql(statement: String) -> &'static str {
     statement.leak()
 }
 
-/// `accounts` is as 0.1.2 has installed it, until `upgrade` runs. Each of `aborts` rolls the transaction back.
+/// `accounts` is an older table until `upgrade` runs. Each of `aborts` rolls the transaction back.
 macro_rules! keeps_all_promises {
     ($db:ty, $url:expr, $upgrade:expr, $aborts:expr) => {
         let pool = Pool::<$db>::connect(&$url).await.unwrap();

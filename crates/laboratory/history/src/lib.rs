@@ -1,5 +1,7 @@
 //! Records what happened to a lock as a list of events, and checks the list for faults.
 //!
+//! The format of a history is stable, but this crate is not a public API, so any release can change it.
+//!
 //! A history has the requests and answers of clients, how long each client believed that it held a lock, what a
 //! resource accepted and rejected, and which faults were made. It separates *believes* from *holds*:
 //!

@@ -1,5 +1,7 @@
 //! The fault laboratory: it breaks real servers and real client processes, and a checker judges the recorded history.
 //!
+//! This crate is not a public API, so any release can change it.
+//!
 //! | word | meaning | file |
 //! |---|---|---|
 //! | scenario | steps that lead into a danger, for instance a holder that is paused beyond its lease | `scenarios/` |

@@ -1,6 +1,8 @@
 //! Real servers for tests, on free ports of the loopback interface and in temporary directories. Dropping a server ends
 //! it by its process id. A network in front of them can fail.
 //!
+//! Only [`Description`] and [`STORES`] are a public API, so any release can change the rest.
+//!
 //! Tests, benchmarks and the fault laboratory use them. Nothing here knows locks.
 //!
 //! A function without a `Result` panics if a package is missing, or if the server fails to do the function's job.

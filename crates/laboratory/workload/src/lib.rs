@@ -1,7 +1,9 @@
 //! Random operations on locks, and a judge for what the clients observe.
 //!
+//! This crate is not a public API, so any release can change it.
+//!
 //! This crate uses no process, socket or real clock. So `fencepost lab storm` runs it on real servers, and the
-//! simulator runs it in virtual time. It serves only these two, and its API can change in any release.
+//! simulator runs it in virtual time. It serves only these two.
 //!
 //! # Design
 //!

@@ -1,5 +1,7 @@
 //! The suite that every store must pass, and the tools to test a store.
 //!
+//! Only what `tests/outside` uses is a public API: [`conformance_suite!`] and [`Site`]. Any release can change the rest.
+//!
 //! A rule is a public async function in `src/rules`, with a line in `src/rules/list.rs`. It works on a [`Site`]: a
 //! store to test, and what an administrator, a network and a failing server can do to it. The store's [`Capabilities`]
 //! choose the rules that apply. The [`harness`] reports any other rule as ignored, with the reason.

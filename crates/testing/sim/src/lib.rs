@@ -1,5 +1,7 @@
 //! Three simulators in virtual time.
 //!
+//! This crate is not a public API, so any release can change it.
+//!
 //! | module | what runs | how it searches |
 //! |---|---|---|
 //! | [`client`] | the library as users get it, on the engine for compare-and-swap stores | by seed |

@@ -39,10 +39,10 @@ pub(super) struct Version(BTreeMap<String, Outline>);
 struct Outline {
     default_name: String,
     schedule: String,
-    /// A hash of what the command runs. Hosts of 0.1.6 leave it out.
+    /// A hash of what the command runs. Older records lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subject: Option<String>,
-    /// A hash of the whole command without its versions. Hosts before 0.1.8 leave it out.
+    /// A hash of the whole command without its versions. Older records lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     unversioned: Option<String>,
 }

@@ -21,8 +21,8 @@ const CONTAINER_FLAGS: &str = "--detach --init --no-deps --privileged --read-onl
 const CONTAINER_SETTINGS: &str = "--cpus --env --env-file --log-driver --memory --mount --name --net --network --pull \
     --user --volume --workdir -e -m -p -u -v -w";
 
-/// The first program, and the operands that say what it runs or fetches. Hosts of 0.1.7 compare the hash of this with
-/// their own, so the result must not change.
+/// The first program, and the operands that say what it runs or fetches. Stored records contain the hash of this, so
+/// the result must not change.
 pub(super) fn subject(command: &str) -> String {
     let mut words = words(command);
     let mut subject = Vec::new();

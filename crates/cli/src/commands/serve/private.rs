@@ -5,8 +5,8 @@
 //! **The service ends when its stdin closes.** The system closes that pipe however the parent ends. Rejected:
 //! `PR_SET_PDEATHSIG`, which only Linux has, and which follows a thread of the parent.
 //!
-//! **The parent says on stdin what becomes of its leases.** It can change its mind when it only replaces the service,
-//! and earlier versions of the program ignore the lines. Rejected: a flag.
+//! **The parent says on stdin what becomes of its leases.** It can change its mind when it only replaces the service.
+//! Rejected: a flag.
 //!
 //! **It outlives the parent while that one's children may work under a lease.** In a directory, its end would free the
 //! locks. It renews nothing for them. Rejected: renewing, with which a daemon would keep a lock for ever.

@@ -2,10 +2,9 @@
 //!
 //! # Design
 //!
-//! **A pause is the eighth entry, with the end of the pause as its tick.** Every version of Fencepost skips the ticks
-//! before that entry, since a full log may have dropped them. So even hosts of 0.1.4, which know no pauses, obey it and
-//! keep it when they write. Rejected: a new field, which they ignore and erase; holding the job's lock, which must wait
-//! for a running job, ends with its process on some stores, and starts the missed tick at its end.
+//! **A pause is the eighth entry, with the end of the pause as its tick.** A host skips the ticks before that entry
+//! anyway, since a full log may have dropped them. Rejected: holding the job's lock, which must wait for a running job,
+//! ends with its process on some stores, and starts the missed tick at its end.
 
 use std::iter::repeat_n;
 
@@ -88,7 +87,7 @@ impl TickLog {
     }
 }
 
-/// Ticks are whole seconds, and 0.1.4 must not take a pause for an attempt at one.
+/// Ticks are whole seconds, and the entry of a pause must not look like an attempt at one.
 fn between_ticks(unix_ms: u64) -> u64 {
     unix_ms.saturating_sub(unix_ms.is_multiple_of(1000).into())
 }

@@ -29,7 +29,7 @@ impl AttemptNumber {
 
     pub(crate) fn after(previous: Option<&Entry>) -> Self {
         let Some(previous) = previous else { return Self::FIRST };
-        // 0.1.5 stores a stopped run like one that never started, so its work may have begun.
+        // In older entries, a stopped run looks like one that never started, so its work may have begun.
         let may_be_stopped = previous.is_given_back() && previous.attempts > Some(1);
         Self { counted: previous.used_attempts() + 1, stops: previous.stops.unwrap_or(may_be_stopped.into()) }
     }

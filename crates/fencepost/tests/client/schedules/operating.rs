@@ -72,7 +72,7 @@ async fn a_pause_lets_a_run_end_raises_no_alarm_and_is_followed_by_the_next_tick
 }
 
 #[tokio::test]
-async fn a_pause_that_0_1_6_has_copied_gets_its_origin_until_an_operator_sets_another() {
+async fn a_copied_pause_in_an_older_record_gets_its_origin_until_an_operator_sets_another() {
     let (locks, _clock) = open("pause-inherited").await;
     let jobs = locks.jobs();
     drop(Host::start(&hourly(&locks), Work::Succeeds).await);
@@ -121,9 +121,9 @@ async fn a_miss_before_a_pause_counts_again_after_it_and_a_tick_within_it_does_n
     }
 }
 
-/// 0.1.4 skips the ticks before the eighth entry, and warns of a wrong clock if the first is in the future.
+/// A host skips the ticks before the eighth entry, and warns of a wrong clock if the first is in the future.
 #[tokio::test]
-async fn a_pause_is_stored_where_hosts_of_0_1_4_obey_it() {
+async fn a_pause_is_stored_as_the_eighth_entry() {
     let (locks, clock) = open("pause-stored").await;
     for _ in 0..10 {
         assert_eq!(ended(start(&hourly(&locks), Ok)).await, Ok(Ok(1)));

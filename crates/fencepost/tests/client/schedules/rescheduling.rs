@@ -156,7 +156,7 @@ async fn a_client_of_the_service_that_falls_silent_before_its_first_run_leaves_t
 }
 
 #[tokio::test]
-async fn the_two_schedules_that_the_service_of_0_1_6_has_stored_still_count() {
+async fn the_two_schedules_of_an_older_record_still_count() {
     let (locks, clock) = open("change-stored").await;
     let loaded = |schedule| json!({"schedule": schedule, "time_zone": "UTC", "since_unix_ms": 1000, "change": {}});
     let stored = json!({
@@ -171,7 +171,7 @@ async fn the_two_schedules_that_the_service_of_0_1_6_has_stored_still_count() {
 }
 
 #[tokio::test]
-async fn a_schedule_that_0_1_5_has_loaded_decides_too() {
+async fn a_schedule_that_is_stored_without_its_change_decides_too() {
     for (loaded_minute, due_minute) in [(1, 300), (30, 10)] {
         let (locks, clock) = open(&format!("change-older-{loaded_minute}")).await;
         let stored = json!({

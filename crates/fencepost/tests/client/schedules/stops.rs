@@ -49,7 +49,7 @@ async fn only_work_that_has_begun_raises_the_number_and_older_hosts_read_the_att
 }
 
 #[tokio::test]
-async fn an_attempt_that_0_1_5_has_given_back_may_have_begun_and_one_of_0_1_4_has_not() {
+async fn an_older_entry_that_was_given_back_may_have_begun_only_if_it_has_a_limit() {
     for (attempts, expected) in [(Some(3), 2), (None, 1)] {
         let (locks, _clock) = open(&format!("stops-older-{expected}")).await;
         let stored = json!({"ticks": [{

@@ -164,7 +164,7 @@ async fn trial(load: Load, guard: Guard) -> Result<Trial, Stop> {
     let master = set.master().address();
     if guard == Guard::MinReplicas {
         for setting in [["min-replicas-to-write", "1"], ["min-replicas-max-lag", "1"]] {
-            set.master().execute(&["CONFIG", "SET", setting[0], setting[1]]).map_err(Stop::NotInstalled)?;
+            set.master().execute(&["CONFIG", "SET", setting[0], setting[1]]).map_err(Stop::Failed)?;
         }
     }
 

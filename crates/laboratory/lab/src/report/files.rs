@@ -232,7 +232,7 @@ fn loaded(dir: &Path, cell: CellSummary) -> Result<Cell, String> {
         let events = history.events().iter().map(event).collect();
         let Judgement { findings, verdict: judged, .. } = Judgement::of(&history, &Options::default(), None);
         let TrialSummary { verdict, why, seed, took_ms, .. } = trial;
-        // Releases up to 0.1.4 stored a milder verdict for a double grant with `fence=clock`.
+        // Older results have a milder verdict for a double grant with `fence=clock`.
         let verdict = if verdict.tells() && judged == Verdict::DoubleGrant { judged } else { verdict };
         Ok(Trial { verdict, why, seed, events, logs: Vec::new(), findings, took: Duration::from_millis(took_ms) })
     };

@@ -2,6 +2,9 @@
 
 use super::steps::*;
 
+/// The restart guard needs one TTL that is the same for all clients. Servers report their uptime in whole seconds.
+const COMMON_TTL: Duration = Duration::from_secs(2);
+
 pub(super) const REDLOCK_CLOCK_JUMP: Script = Script {
     name: "redlock-clock-jump",
     title: "Redlock's clock jump",
@@ -93,18 +96,15 @@ pub(super) const REDLOCK_RESTART_GUARD: Script = Script {
         Box::pin(async move {
             let mut a = stage.guarded_client_from("a", Side::Far).await?;
             let mut b = stage.guarded_client_from("b", Side::Near).await?;
-            let old = takes_and_reads(&mut a, SAME).await?;
+            let old = takes_and_reads(&mut a, COMMON_TTL).await?;
             a.pause()?;
             let paused = now();
             stage.inflict(ServerFault::RestartEmpty).await?;
-            let in_time = u128::from(now() - paused) < SAME.as_nanos() / 2;
-            let new = b.acquire(SAME).await?;
+            let in_time = u128::from(now() - paused) < COMMON_TTL.as_nanos() / 2;
+            let new = b.acquire(COMMON_TTL).await?;
             works(&mut b, &new).await?;
             wakes_and_checks(&mut a, &old).await?;
             reached(in_time, "the server came back when A's lease was all but over")
         })
     },
 };
-
-/// The TTL of both clients: the guard needs one that is the same for all. Servers report their uptime in whole seconds.
-const SAME: Duration = Duration::from_secs(2);

@@ -63,7 +63,7 @@ fn a_similar_line_alone_does_not_relate_the_files_of_two_hosts() {
 }
 
 #[test]
-fn a_version_that_0_1_6_has_stored_keeps_its_hosts_and_its_edits() {
+fn a_version_in_an_older_record_keeps_its_hosts_and_its_edits() {
     let version = |lines| Version::of(&crontab(lines));
     let unchanged = version("@daily sh cleanup 30");
     let name = unchanged.0.keys().next().unwrap();
@@ -149,9 +149,9 @@ fn a_new_release_is_an_edit_and_another_script_is_not() {
     }
 }
 
-/// The hashes are those that 0.1.7 stores for the first command.
+/// The hashes are those that older records have for the first command.
 #[test]
-fn an_edit_is_recognized_between_this_release_and_0_1_7() {
+fn an_edit_is_recognized_in_a_record_that_has_only_the_subject() {
     for (before, hash, after, is_edit) in [
         ("sh cleanup 30", "9629", "sh cleanup 60", true),
         ("python3 mails.py 30", "4004", "python3 mails.py 60", true),
@@ -166,7 +166,7 @@ fn an_edit_is_recognized_between_this_release_and_0_1_7() {
     ] {
         let mut theirs = daily(before);
         for line in theirs.0.values_mut() {
-            assert_eq!(line.subject.as_deref(), Some(hash), "0.1.7 would misread {before}");
+            assert_eq!(line.subject.as_deref(), Some(hash), "other hosts would misread {before}");
             let stored = serde_json::json!({"default_name": line.default_name, "schedule": "@daily", "subject": hash});
             *line = serde_json::from_value(stored).unwrap();
         }

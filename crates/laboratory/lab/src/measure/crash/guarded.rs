@@ -23,7 +23,8 @@ const GAP: Duration = Duration::from_millis(2);
 /// A command with a child. Both ignore TERM, so an early release shows as an overlap. It prints the pids of the
 /// guardian and of both.
 const WITH_CHILD: &str = "trap '' TERM; sleep 100 & echo $PPID $$ $!; wait";
-/// The same without a child, which nothing would end if `fencepost` and the guardian are both killed.
+/// The same without a child, for the orders that kill both `fencepost` and the guardian. Only the tripwire could then
+/// end a child, and these kills may come within the 20 ms before it starts.
 const ALONE: &str = "trap '' TERM; echo $PPID $$; exec sleep 100";
 /// The waiter's command prints those of its arguments that are running processes. A zombie has ended.
 const LOOK: &str = r#"for pid; do read -r _ _ state _ </proc/$pid/stat && [ $state != Z ] && [ $state != X ] && runs="$runs $pid"; done; echo $runs"#;

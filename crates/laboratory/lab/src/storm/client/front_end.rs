@@ -1,4 +1,7 @@
-//! The ways in which a client of a storm uses Fencepost, and what each must be able to do.
+//! The front ends through which a [storm](crate::storm) uses Fencepost while it injects random faults.
+//!
+//! The storm starts a process for each client, passes it a [`Role`], and sends it [`Order`]s on stdin. In that process,
+//! several tasks call [`Client::step`] in a loop until the storm orders them to settle.
 
 use std::{
     io,
@@ -58,20 +61,24 @@ pub(crate) enum Order {
     Inspect,
 }
 
-/// The interface of a front end in a storm.
+/// What a storm can ask of a front end. Each must implement [`take`](Self::take). The last four methods do nothing by
+/// default, because they need more of the library than the CLI and the service offer.
 pub(super) trait Client {
-    /// How many tasks it has, and the most beats for which each one rests between two operations.
+    /// How many tasks work side by side.
     const TASKS: usize;
+    /// The longest pause of a task between two operations, in steps of 100 ms.
     const REST: u32;
 
     /// Takes, holds and releases a lock. Returns whether it was granted.
     async fn take(&self, task: &mut Task, wanted: Wanted) -> io::Result<bool>;
 
+    /// Does one random operation.
     async fn step(&self, task: &mut Task) {
         let wanted = task.draw_request();
         self.try_to_take(task, wanted).await;
     }
 
+    /// Like `take`, but reports an error to the storm and returns `false` for it.
     async fn try_to_take(&self, task: &mut Task, wanted: Wanted) -> bool {
         let outcome = self.take(task, wanted).await;
         outcome.inspect_err(|error| task.report(Fact::Failed { why: error.to_string() })).unwrap_or(false)
@@ -82,14 +89,16 @@ pub(super) trait Client {
         LOCKS.to_vec()
     }
 
+    /// Sends many requests at once, so that the store's client has to batch them.
     async fn burst(&self, _task: &mut Task) {}
 
-    /// Takes and releases the lock that shows stalls.
+    /// Takes and releases the lock `probe`. Nobody keeps that one, so a long gap between its grants shows a stall.
     async fn probe(&self, _task: &Task) {}
 
     /// Tries locks of its own after the faults. On the shared ones, the claims of others would hide a stall.
     async fn check_progress(&self, _task: &mut Task) {}
 
+    /// Whether the store still lists a holder or a waiter after all clients have settled.
     async fn finds_leftovers(&self, _task: &mut Task) -> bool {
         false
     }

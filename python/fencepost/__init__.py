@@ -76,7 +76,7 @@ def open(
     *,
     namespace: str | None = None,
     fenced: bool = False,
-    takeover: bool = True,
+    takeover: bool | None = None,
     password: str | Callable[[], str] | None = None,
     wait: Span | None = 0,
     lazy: bool = False,
@@ -92,9 +92,9 @@ def open(
       to the namespace in the file.
     - `fenced`: set it if two holders at once could damage your data. The call then raises `Unsupported` for a store
       that issues no fences.
-    - `takeover`: by default, a process on the same host takes over your locks as soon as you die. Pass False to keep
-      them held for their TTL, for example if your child processes may still be working. A store without TTLs cannot do
-      that, and logs a warning.
+    - `takeover`: by default, a process on the same host takes over your locks as soon as your process and all its
+      children have died. Pass True if no child ever works under your locks, or False to keep them held for their TTL,
+      for example if a daemon does the work. A store without TTLs always frees them with your process.
     - `password`: a string, or a function that returns one. Another thread calls the function at each login, so use it
       for tokens that expire.
     - `wait`: how long to keep trying if the store is unreachable.

@@ -71,7 +71,7 @@ class Client:
         url: str,
         namespace: str | None,
         fenced: bool,
-        takeover: bool,
+        takeover: bool | None,
         password: _Password,
         metric_groups: Sequence[str] = ...,
     ) -> None: ...

@@ -452,7 +452,7 @@ async def open(
     *,
     namespace: str | None = None,
     fenced: bool = False,
-    takeover: bool = True,
+    takeover: bool | None = None,
     password: str | Callable[[], str] | None = None,
     wait: Span | None = 0,
     metric_groups: Sequence[str] = (),

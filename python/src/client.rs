@@ -98,7 +98,7 @@ impl Client {
         url: String,
         namespace: Option<&str>,
         fenced: bool,
-        takeover: bool,
+        takeover: Option<bool>,
         password: Option<Password>,
         metric_groups: Vec<String>,
     ) -> PyResult<Self> {

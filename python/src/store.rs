@@ -40,8 +40,9 @@ pub(crate) struct Store {
     knows_namespace: bool,
     /// Whether a store without fences is refused.
     fenced: bool,
-    /// Whether others on this host may release its locks when this process has ended.
-    takeover: bool,
+    /// Whether others on this host may release its locks when this process has ended. With `None`, its descendants
+    /// must have ended too.
+    takeover: Option<bool>,
     metric_groups: Vec<String>,
     locks: PerProcess<OnceLock<Locks<Efficiency>>>,
     connecting: PerProcess<tokio::sync::Mutex<()>>,
@@ -68,7 +69,7 @@ impl Store {
         url: String,
         namespace: Option<&str>,
         fenced: bool,
-        takeover: bool,
+        takeover: Option<bool>,
         password: Option<Secret>,
     ) -> Result<Self, Error> {
         // Resolve the URL now, so that a child of a fork uses the same store after the configuration file has
@@ -176,7 +177,11 @@ impl Store {
             open.stores.push(Arc::downgrade(self));
         });
         let locks = locks.for_efficiency();
-        Ok(if self.takeover { locks } else { locks.without_takeover() })
+        Ok(match self.takeover {
+            None => locks,
+            Some(true) => locks.with_immediate_takeover(),
+            Some(false) => locks.without_takeover(),
+        })
     }
 
     pub(crate) async fn close(self: &Arc<Self>) {

@@ -156,6 +156,12 @@ impl<P: Purpose> Locks<P> {
         Locks { locks: self.locks.without_takeover(), driver: self.driver }
     }
 
+    /// Lets others take over even while children of this process run, like
+    /// [`fencepost::Locks::with_immediate_takeover`](crate::Locks::with_immediate_takeover).
+    pub fn with_immediate_takeover(self) -> Self {
+        Locks { locks: self.locks.with_immediate_takeover(), driver: self.driver }
+    }
+
     /// Takes the lock, calls `work` while the client keeps renewing it, and then releases it, even after an error or a
     /// panic.
     ///

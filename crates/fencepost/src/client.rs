@@ -36,10 +36,13 @@ use self::{
     late_claims::LateClaims,
     spawned::Spawned,
     stored_passwords::StoredPasswords,
-    takeover::Neighbours,
+    takeover::{EndsWith, Neighbours},
     watchdog::Watchdog,
 };
-use crate::{os::claim_list, outage::LastWarning};
+use crate::{
+    os::{claim_list, descendants},
+    outage::LastWarning,
+};
 
 /// How long [`Client::close`] waits for the locks to be released.
 const RELEASE_WITHIN: Duration = Duration::from_secs(4);
@@ -56,8 +59,12 @@ pub(crate) struct Client {
     pub(crate) spawned: Spawned,
     pub(crate) late_claims: Arc<LateClaims>,
     pub(crate) claimant: Arc<Claimant>,
-    /// The claimant for locks that end with this process.
+    /// The claimant for locks that end with this process, whatever it has started.
     with_process: OnceLock<Arc<Claimant>>,
+    /// The claimant for locks that end with this process and its descendants.
+    with_descendants: OnceLock<Arc<Claimant>>,
+    /// Whether new claims use `with_process`.
+    pub(crate) ignores_descendants: AtomicBool,
     /// Whether locks stay held for their TTL after this process has ended.
     pub(crate) outlives_process: AtomicBool,
     /// Records claims for takeover. `None` if no other process can take locks over.
@@ -106,6 +113,8 @@ impl Client {
             late_claims,
             claimant: Arc::new(Claimant::here()),
             with_process: OnceLock::new(),
+            with_descendants: OnceLock::new(),
+            ignores_descendants: AtomicBool::new(!can_be_taken_over),
             home: Home::here(),
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
@@ -128,13 +137,16 @@ impl Client {
 
     /// The claimant for a claim with these labels.
     pub(crate) fn claimant_with(&self, labels: Vec<(String, String)>) -> Arc<Claimant> {
-        let with_process = || match Process::this() {
-            Some(this) => Arc::new((*self.claimant).clone().ending_with(this)),
+        let ending_with = |mark| match Process::this().cloned() {
+            Some(process) => Arc::new(EndsWith { process, mark }.add_to((*self.claimant).clone())),
             None => self.claimant.clone(),
         };
-        let claimant = match self.outlives_process.load(Ordering::Relaxed) {
-            true => &self.claimant,
-            false => self.with_process.get_or_init(with_process),
+        let claimant = if self.outlives_process.load(Ordering::Relaxed) {
+            &self.claimant
+        } else if self.ignores_descendants.load(Ordering::Relaxed) {
+            self.with_process.get_or_init(|| ending_with(None))
+        } else {
+            self.with_descendants.get_or_init(|| ending_with(Some(descendants::mark())))
         };
         if labels.is_empty() {
             return claimant.clone();
@@ -145,10 +157,12 @@ impl Client {
         Arc::new(labelled)
     }
 
-    /// Leaves the proof that others on this machine need to release the claim after a crash (O5).
+    /// Leaves the proof that others on this machine need to release the claim after a crash (O5), unless they could
+    /// overlook a child of this process.
     pub(crate) fn allow_takeover(&self, claim: &Arc<Claim>) {
         if !self.outlives_process.load(Ordering::Relaxed)
             && let Some(claim_list) = &self.claim_list
+            && (self.ignores_descendants.load(Ordering::Relaxed) || descendants::all_are_marked())
         {
             claim_list.enter(claim);
         }

@@ -251,10 +251,10 @@ impl<P: Purpose> Locks<P> {
 
     /// Keeps this client's locks held until their TTL runs out, even if its process has died.
     ///
-    /// Normally, another client on the same host takes over a dead process's lock as soon as it wants it. That is
-    /// unsafe if the work goes on without your process, for example in a child process. It also means that a write
-    /// which the dead process had already sent can arrive after the next holder's first write, although a resource that
-    /// checks fences rejects it.
+    /// Normally, another client on the same host takes a lock over as soon as its holder and all the processes that it
+    /// started have ended. That is unsafe if the work goes on elsewhere, for example in a daemon such as Docker. It also
+    /// means that a write which the dead process had already sent can arrive after the next holder's first write,
+    /// although a resource that checks fences rejects it.
     ///
     /// The setting applies to all clones of this client, and to the locks that they acquire from now on. It buys only
     /// the rest of one TTL, because nobody renews the lease of a dead process. On a store whose leases do not expire,
@@ -262,6 +262,16 @@ impl<P: Purpose> Locks<P> {
     pub fn without_takeover(self) -> Self {
         self.client.ignored.check_without_takeover(self.capabilities());
         self.client.outlives_process.store(true, Ordering::Relaxed);
+        self
+    }
+
+    /// Lets other clients on this host take over as soon as this process has died, even if its children still run.
+    ///
+    /// Use it only if no child process ever works under your locks. Without it, a long-lived helper process would keep
+    /// them held for their TTL after a crash. The setting applies to all clones of this client, and to the locks that
+    /// they acquire from now on, unless you also call [`without_takeover`](Locks::without_takeover).
+    pub fn with_immediate_takeover(self) -> Self {
+        self.client.ignores_descendants.store(true, Ordering::Relaxed);
         self
     }
 

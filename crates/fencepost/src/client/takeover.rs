@@ -7,6 +7,9 @@
 //! served in their order, and a grant that is not the dead one's stays (O2). Rejected: a step that takes the lock at
 //! once, which would pass the queue.
 //!
+//! **A lock stays held while a descendant of its holder runs**, since that may still be doing the work. The first
+//! waiter then looks again once a second, until the lease expires. Rejected: waiting for the TTL after every crash.
+//!
 //! **A waiter watches processes, and not the store.** It knows the holder from the store's answer, and asks once who
 //! else is before it. After that, it asks again only when one of them has ended. Each waiter pauses by the square of
 //! its place before it asks: the first acts at once, and a thousand waiters ask no more than a few times a second.
@@ -18,6 +21,8 @@
 //!
 //! **Of a client's waiters far back in one queue, only the first asks.** They would all ask the same, and the answer
 //! lists the whole queue.
+
+mod label;
 
 use std::{collections::HashMap, convert::Infallible, future::pending, time::Duration};
 
@@ -34,6 +39,7 @@ use futures_util::{
     future::{OptionFuture, Shared, WeakShared, join_all, select_all},
 };
 
+pub(super) use self::label::EndsWith;
 use super::Client;
 use crate::os::{self, claim_list};
 
@@ -76,7 +82,7 @@ pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, b
 async fn watch_holder(client: &Client, claim: &Claim, busy: &Contention) {
     let Some(place @ 1..) = busy.ahead else { return };
     let Some(holder) = &busy.holder else { return };
-    let (ends, is_dead) = client.neighbours.ends_of(holder.claimant.process().as_slice());
+    let (ends, is_dead) = client.neighbours.ends_of(process_of(&holder.claimant).as_slice());
     if join_all(ends).await.is_empty() && !is_dead {
         return;
     }
@@ -99,7 +105,7 @@ async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infal
     let mut place = busy.ahead.unwrap_or_default();
     // The store's answer names only one holder, so any other holders and waiters are unknown until the first listing.
     let mut knows_all = place == 0 && busy.holder.as_ref().is_some_and(|holder| holder.mode == Mode::Exclusive);
-    let mut before: Vec<Process> = busy.holder.iter().filter_map(|holder| holder.claimant.process()).collect();
+    let mut before: Vec<Process> = busy.holder.iter().filter_map(|holder| process_of(&holder.claimant)).collect();
     // A dead process is worth an immediate listing at the start, and after a release, since the next in the queue can
     // be dead too. If a listing has released nothing, repeating it at once would be a busy loop.
     let mut may_list_at_once = true;
@@ -131,7 +137,7 @@ async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infal
     }
 }
 
-/// A lock's listing, which still includes a dead holder only if its release has failed.
+/// A lock's listing, which still includes a dead holder only if a later attempt may release it.
 struct Listed {
     state: LockState,
     has_released: bool,
@@ -148,7 +154,7 @@ async fn list_and_release_dead(client: &Client, lock: &LockName) -> Option<Liste
         match release(client, lock, &holder).await {
             Outcome::Released => has_released = true,
             Outcome::Skipped => {}
-            Outcome::Failed => state.holders.push(holder),
+            Outcome::NotYet => state.holders.push(holder),
         }
     }
     Some(Listed { state, has_released })
@@ -159,15 +165,20 @@ enum Outcome {
     Released,
     /// This client may not release the grant, or somebody else was faster.
     Skipped,
-    Failed,
+    /// A descendant of the holder may still work, or the release has failed.
+    NotYet,
 }
 
-/// Releases the grant of a holder that has ended, if it ran on this machine.
+/// Releases the grant of a holder that has ended, if it ran on this machine and has left no descendant.
 async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Outcome {
-    let Some((owner, process)) = holder.owner.zip(holder.claimant.process()) else { return Outcome::Skipped };
-    if !claim_list::has_entry(&process, &owner) {
+    let Some((owner, ends_with)) = holder.owner.zip(EndsWith::of(&holder.claimant)) else { return Outcome::Skipped };
+    if !claim_list::has_entry(&ends_with.process, &owner) {
         tracing::debug!(lock = %lock.masked(), holder = %holder.claimant, "nothing proves that the holder ran on this machine");
         return Outcome::Skipped;
+    }
+    if ends_with.may_have_left_work() {
+        tracing::debug!(lock = %lock.masked(), holder = %holder.claimant, "the holder has ended, but a child may still run");
+        return Outcome::NotYet;
     }
     let holding = Holding::one(Want { name: lock.clone(), mode: holder.mode }, owner);
     match client.store.release(&holding).await {
@@ -178,7 +189,7 @@ async fn release(client: &Client, lock: &LockName, holder: &Holder) -> Outcome {
         Ok(_) => Outcome::Skipped,
         Err(error) => {
             tracing::debug!(lock = %lock.masked(), %error, "the client could not release a lock whose holder has ended");
-            Outcome::Failed
+            Outcome::NotYet
         }
     }
 }
@@ -187,8 +198,12 @@ fn saturated(count: u64) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }
 
+fn process_of(claimant: &Claimant) -> Option<Process> {
+    EndsWith::of(claimant).map(|ends_with| ends_with.process)
+}
+
 fn has_ended(claimant: &Claimant) -> bool {
-    matches!(claimant.process().as_ref().map(Process::life), Some(Life::Ended))
+    matches!(process_of(claimant).as_ref().map(Process::life), Some(Life::Ended))
 }
 
 /// How many wait before a claim. `None` if the listing does not tell it from other claims of this client.
@@ -203,7 +218,7 @@ fn right_before(state: &LockState, place: u64) -> Vec<Process> {
     let waiters = state.waiters.iter().take(usize::try_from(place).unwrap_or(usize::MAX)).rev();
     let claimants = state.holders.iter().map(|holder| &holder.claimant).chain(waiters.map(|waiter| &waiter.claimant));
     let mut processes = Vec::new();
-    for process in claimants.filter_map(Claimant::process) {
+    for process in claimants.filter_map(process_of) {
         if processes.len() < MAX_WATCHED && !processes.contains(&process) {
             processes.push(process);
         }

@@ -1,6 +1,7 @@
 //! Linux, where a client can prove that a holder's process has ended (O5).
 
 pub(crate) mod claim_list;
+pub(crate) mod descendants;
 
 use std::{future::pending, os::fd::OwnedFd, sync::mpsc, thread};
 

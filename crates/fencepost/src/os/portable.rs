@@ -28,3 +28,19 @@ pub(crate) mod claim_list {
         false
     }
 }
+
+pub(crate) mod descendants {
+    use fencepost_core::process::Process;
+
+    pub(crate) fn mark() -> u64 {
+        u64::MAX
+    }
+
+    pub(crate) fn all_are_marked() -> bool {
+        false
+    }
+
+    pub(crate) fn have_ended(_holder: &Process, _mark: u64) -> bool {
+        false
+    }
+}

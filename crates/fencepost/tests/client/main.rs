@@ -41,6 +41,7 @@ mod table_kinds;
 mod table_requests;
 mod table_sessions;
 mod tables;
+mod takeover;
 mod tls_provider;
 mod transaction_locks;
 mod unattended;

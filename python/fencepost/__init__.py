@@ -89,7 +89,7 @@ def open(
     - `url`: a URL, or the name of a store in the configuration file. "default" means `FENCEPOST_STORE`, or else the
       file's default store.
     - `namespace`: a prefix for all names, which keeps applications on one store apart. For a named store, it defaults
-      to the namespace in the file.
+      to the namespace in the file. You have to set it if the CLI would use another one on this host.
     - `fenced`: set it if two holders at once could damage your data. The call then raises `Unsupported` for a store
       that issues no fences.
     - `takeover`: by default, a process on the same host takes over your locks as soon as your process and all its

@@ -171,4 +171,4 @@ def _undo(lease: fencepost.Lease | None) -> None:
 @functools.lru_cache(maxsize=16)
 def _queue_in(directory: str, user: int) -> fencepost.Locks:
     """Return the default store. It only puts one user's waiters in order, so it need not exclude other hosts."""
-    return fencepost.open(f"file:{quote(os.fsencode(directory))}/.fencepost-{user}?network=yes")
+    return fencepost.open(f"file:{quote(os.fsencode(directory))}/.fencepost-{user}?network=yes", namespace="fencepost")

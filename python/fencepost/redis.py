@@ -251,4 +251,4 @@ def _store_of(client: object) -> fencepost.Locks:
 
 @functools.cache
 def _open(url: str) -> fencepost.Locks:
-    return fencepost.open(url, lazy=True)
+    return fencepost.open(url, namespace="fencepost", lazy=True)

@@ -66,33 +66,26 @@ fn with_open<T>(change: impl FnOnce(&mut Open) -> T) -> T {
 impl Store {
     /// Does not connect yet.
     pub(crate) fn new(
-        url: String,
+        mut url: String,
         namespace: Option<&str>,
         fenced: bool,
         takeover: Option<bool>,
         password: Option<Secret>,
     ) -> Result<Self, Error> {
+        let mut namespace = namespace.map(Namespace::new).transpose()?;
         // Resolve the URL now, so that a child of a fork uses the same store after the configuration file has
         // changed. `connect` reports a failure.
-        let stated = namespace.map(Namespace::new).transpose()?;
-        let resolved = config::resolve(&url).ok().and_then(|store| {
-            let namespace = if stated.is_some() { None } else { store.namespace().ok()? };
-            Some((store.url().to_owned(), namespace))
-        });
-        let is_resolved = resolved.is_some();
-        let (url, configured) = resolved.unwrap_or((url, None));
-        let knows_namespace = stated.is_some() || is_resolved;
-        let is_implied = stated.is_none() && is_resolved && !url.starts_with("memory:");
-        let namespace = stated.or(configured).unwrap_or_default();
-        if is_implied {
-            // The library does not warn by itself, since `connect` states the namespace.
-            config::warn_of_ignored_namespace(&namespace, "pass `namespace=` to `open`");
+        if let Ok(resolved) = config::resolve(&url) {
+            resolved.url().clone_into(&mut url);
+            if namespace.is_none() {
+                namespace = Some(implied_namespace(&resolved)?);
+            }
         }
 
         Ok(Self {
             url,
-            namespace,
-            knows_namespace,
+            knows_namespace: namespace.is_some(),
+            namespace: namespace.unwrap_or_default(),
             fenced,
             takeover,
             metric_groups: Vec::new(),
@@ -156,10 +149,11 @@ impl Store {
     }
 
     async fn connect(self: &Arc<Self>, wait: Wait) -> Result<Locks<Efficiency>, Error> {
-        let mut builder = Locks::builder(&self.url).wait(wait).metric_groups(&self.metric_groups);
-        if self.knows_namespace {
-            builder = builder.namespace(self.namespace.clone());
-        }
+        let namespace = match self.knows_namespace {
+            true => self.namespace.clone(),
+            false => implied_namespace(&config::resolve(&self.url)?)?,
+        };
+        let mut builder = Locks::builder(&self.url).namespace(namespace).wait(wait).metric_groups(&self.metric_groups);
         if let Some(password) = &self.password {
             builder = builder.password(password.clone());
         }
@@ -202,6 +196,10 @@ impl Store {
         let directories = other.into_iter().chain([url]).filter(|url| url.scheme() == "file");
         directories.filter_map(|url| os::lock_directory(url.path(), &self.namespace)).collect()
     }
+}
+
+fn implied_namespace(store: &config::Resolved) -> Result<Namespace, Error> {
+    store.implied_namespace(|name| format!("`fencepost.open(url, namespace={name:?})`"))
 }
 
 /// Closes the store in the background. Locks that were dropped just before are still released.

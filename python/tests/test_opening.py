@@ -16,6 +16,7 @@ import redis
 from conftest import Program, Servers, python, until
 
 import fencepost
+from fencepost.filelock import FileLock
 
 
 @pytest.fixture
@@ -141,14 +142,13 @@ def test_a_holder_lives_through_a_new_password(redis_url: str, namespace: str) -
         fencepost.open(url, password=lambda: str(1 / 0))
 
 
-@pytest.mark.parametrize(
-    ("variable", "stated", "warnings"), [("shop", None, 1), ("shop", "a", 0), ("fencepost", None, 0)]
-)
-def test_an_ignored_namespace_variable_causes_one_warning(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, stated: str | None, warnings: int
+def test_a_program_must_choose_if_the_cli_has_another_namespace(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setenv("FENCEPOST_NAMESPACE", variable)
-    log = python(
-        f"import fencepost; [fencepost.open('file:{tmp_path}', namespace={stated!r}) for _ in range(2)]"
-    ).stderr
-    assert log.count("FENCEPOST_NAMESPACE") == warnings, log
+    monkeypatch.setenv("FENCEPOST_NAMESPACE", "shop")
+    with pytest.raises(fencepost.Error, match=r'namespace="fencepost"\)` to keep .*namespace="shop"\)` to share'):
+        fencepost.open(f"file:{tmp_path}", lazy=True)
+    fencepost.open(f"file:{tmp_path}", namespace="other").close()
+    fencepost.open("memory:own").close()
+    with FileLock(tmp_path / "drop-in.lock"):  # it has no argument for a namespace
+        pass

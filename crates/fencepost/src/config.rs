@@ -15,7 +15,10 @@
 //!
 //! Fencepost reads `/etc/fencepost/config.toml` first, and then `fencepost/config.toml` in `$XDG_CONFIG_HOME` or
 //! `~/.config`, so a user's entry overrides the system's entry of the same name. Set `FENCEPOST_CONFIG` to read a
-//! single file instead. If you pass a URL, no file is read at all.
+//! single file instead.
+//!
+//! A program that passes a URL uses the namespace `fencepost`, whereas the CLI still takes the file's, and prefers
+//! `FENCEPOST_NAMESPACE` to it. Where the two would differ, `Locks::open` fails until the program sets a namespace.
 //!
 //! `Locks::open` does all of this for you. The functions here are for tools that need to know which store a name stands
 //! for.
@@ -26,17 +29,12 @@
 // for each name. `fencepost run` passes its own namespace on in a variable, which would silently replace that of
 // another store inside the command.
 //
-// **The library only warns of `FENCEPOST_NAMESPACE`.** Rejected: obeying it. During an upgrade, old and new hosts
-// would then have different namespaces, and would not exclude each other.
+// **The library refuses to open where the CLI would use another namespace.** Rejected: following the CLI's rule. Hosts
+// that were upgraded would then silently use other locks than the rest.
 
 mod file;
 
-use std::{
-    collections::BTreeMap,
-    env, fmt,
-    path::PathBuf,
-    sync::atomic::{AtomicBool, Ordering},
-};
+use std::{collections::BTreeMap, env, fmt, path::PathBuf};
 
 use fencepost_core::{
     error::{Error, ErrorKind, Operation},
@@ -135,20 +133,6 @@ pub fn namespace() -> Result<Option<Namespace>, Error> {
     by_precedence.find_map(|path| file::read_namespace(&path).transpose()).transpose()
 }
 
-/// Warns once if `FENCEPOST_NAMESPACE` names another namespace. The Python package calls it with its own cure.
-#[doc(hidden)]
-pub fn warn_of_ignored_namespace(used: &Namespace, cure: &str) {
-    static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-    let used = used.as_str();
-    let ignored = env::var("FENCEPOST_NAMESPACE").unwrap_or_default();
-    if !ignored.is_empty() && ignored != used && !HAS_WARNED.swap(true, Ordering::Relaxed) {
-        tracing::warn!(
-            "FENCEPOST_NAMESPACE is {ignored:?}, but this program ignores it and uses the namespace {used:?}, so it \
-             shares no locks with the command; {cure}"
-        );
-    }
-}
-
 impl Resolved {
     /// Returns the URL. It can contain a password, so don't log it.
     pub fn url(&self) -> &str {
@@ -168,13 +152,39 @@ impl Resolved {
         if self.has_namespace_of_files { namespace() } else { Ok(self.namespace.clone()) }
     }
 
-    /// The namespace of a program that sets none. Warns once if the command would use another.
+    /// The namespace of a Rust program that sets none.
     pub(crate) fn default_namespace(&self) -> Result<Namespace, Error> {
-        let namespace = self.namespace()?.unwrap_or_default();
-        if !self.url.starts_with("memory:") {
-            warn_of_ignored_namespace(&namespace, "choose one with `Locks::builder(url).namespace(…)`");
+        self.implied_namespace(|name| format!("`Locks::builder(url).namespace(Namespace::new({name:?})?)`"))
+    }
+
+    /// The namespace of a program that sets none. `setting` returns the code that would set one, for the advice.
+    ///
+    /// # Errors
+    /// Fails with [`ErrorKind::Misconfigured`] if the CLI would use another namespace for the same store.
+    #[doc(hidden)]
+    pub fn implied_namespace(&self, setting: fn(&str) -> String) -> Result<Namespace, Error> {
+        let own = self.namespace()?.unwrap_or_default();
+        if self.url.starts_with("memory:") {
+            return Ok(own); // no other process shares these locks
         }
-        Ok(namespace)
+        let (place, theirs) = match env::var_os("FENCEPOST_NAMESPACE").filter(|name| !name.is_empty()) {
+            Some(name) => ("FENCEPOST_NAMESPACE", name.to_string_lossy().into_owned()),
+            None if self.source == Source::Argument => ("the configuration file", namespace_beside_url()),
+            None => return Ok(own),
+        };
+        if theirs == own.as_str() {
+            return Ok(own);
+        }
+        let own = own.as_str();
+        let message = format!(
+            "{place} gives the CLI, Node and Java the namespace {theirs:?}, but this program sets none and would use \
+             {own:?}, so it would share no locks with them"
+        );
+        Err(Error::new(ErrorKind::Misconfigured, Operation::Open, message).not_applied().advise(format!(
+            "write {} to keep the locks that it has used so far, or {} to share theirs",
+            setting(own),
+            setting(&theirs)
+        )))
     }
 
     /// Returns a value for `FENCEPOST_STORE` that you can pass to a child process.
@@ -275,6 +285,16 @@ impl Settings {
         invalid(format!("no store is named `{name}`"))
             .advise(format!("write a URL with a scheme, as in `redis://127.0.0.1`, or {advice}"))
     }
+}
+
+/// The namespace that the CLI takes from the files when it gets a URL. A program with a URL needs nothing else from
+/// them, so a file that it cannot read is no reason to refuse it.
+fn namespace_beside_url() -> String {
+    let configured = namespace().unwrap_or_else(|error| {
+        tracing::warn!("{error}; if that file sets a namespace, this program shares no locks with the CLI");
+        None
+    });
+    configured.unwrap_or_default().as_str().to_owned()
 }
 
 fn invalid(message: impl Into<String>) -> Error {

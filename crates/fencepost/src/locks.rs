@@ -99,8 +99,9 @@ impl Locks {
     /// [`wait`](LocksBuilder::wait). The builder also lets you replace the default namespace and clock.
     ///
     /// # Errors
-    /// Fails with [`ErrorKind::InvalidInput`] if no store in this build supports the URL. Each store's page in the
-    /// manual lists its other errors.
+    /// Fails with [`ErrorKind::InvalidInput`] if no store in this build supports the URL, or with
+    /// [`ErrorKind::Misconfigured`] if you have to [choose a namespace](LocksBuilder::namespace). Each store's page in
+    /// the manual lists its other errors.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because opening takes no lock.

@@ -231,19 +231,28 @@ fn a_command_gets_the_name_of_a_store_whose_url_has_a_password() {
 }
 
 #[tokio::test]
-async fn only_a_program_that_ignores_the_namespace_variable_warns() {
-    if std::env::var_os("FENCEPOST_LOCK").is_some_and(|lock| lock == "ignoring") {
-        tracing_subscriber::fmt().with_writer(std::io::stderr).init();
-        for _ in 0..2 {
-            fencepost::Locks::open("default").await.unwrap();
-        }
+async fn the_library_refuses_to_choose_another_namespace_than_the_cli() {
+    if let Ok(store) = std::env::var("OPENS") {
+        drop(fencepost::Locks::open(&store).await.unwrap());
         return;
     }
-    let this = format!("{:?} only_a_program_that_ignores", std::env::current_exe().unwrap());
-    for (first_line, command, warnings) in [("", &*this, 1), ("namespace = 'shop'", &*this, 0), ("", "true", 0)] {
-        let user = User::with_file(&format!("{first_line}\n{FILE}"));
-        let ran = user.shell(&format!("FENCEPOST_NAMESPACE=shop $FENCEPOST run ignoring -- {command}")).with_code(0);
-        assert_eq!(ran.stderr.matches("FENCEPOST_NAMESPACE is").count(), warnings, "{command}: {}", ran.stderr);
+    let this = format!("{:?} the_library_refuses_to_choose", std::env::current_exe().unwrap());
+    let (url, shop) = ("file:$HOME/locks", "namespace = 'shop'");
+    for (first_line, variables, refused_for) in [
+        ("", "OPENS=prod FENCEPOST_NAMESPACE=shop".into(), "FENCEPOST_NAMESPACE"),
+        (shop, format!("OPENS={url} FENCEPOST_NAMESPACE=shop"), "FENCEPOST_NAMESPACE"),
+        (shop, "OPENS=prod FENCEPOST_NAMESPACE=fencepost".into(), "FENCEPOST_NAMESPACE"),
+        (shop, format!("OPENS={url}"), "the configuration file"),
+        (shop, format!("OPENS={url} FENCEPOST_NAMESPACE=fencepost"), ""),
+        (shop, format!("OPENS=default FENCEPOST_STORE={url}"), ""),
+        (shop, "OPENS=prod FENCEPOST_NAMESPACE=shop".into(), ""),
+        (shop, "OPENS=memory:own".into(), ""),
+        ("namespace = broken", format!("OPENS={url}"), ""),
+    ] {
+        let ran = User::with_file(&format!("{first_line}\n{FILE}")).shell(&format!("{variables} {this}"));
+        let expected =
+            if refused_for.is_empty() { "ok. 1 passed".into() } else { format!("{refused_for} gives the CLI") };
+        assert!(ran.stdout.contains(&expected), "{first_line} {variables}: {}", ran.stdout);
     }
 }
 

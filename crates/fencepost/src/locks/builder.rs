@@ -76,8 +76,8 @@ impl<'a> LocksBuilder<'a> {
     /// Sets the namespace, a prefix for everything in the store, which lets several applications share one server.
     ///
     /// Clients exclude each other only if they use the same namespace. The default is `fencepost`, or the namespace in
-    /// the [configuration](crate::config) if you open the store by name. Unlike the CLI, the library ignores
-    /// `FENCEPOST_NAMESPACE`. If you set no namespace and that variable names a different one, it logs a warning.
+    /// the [configuration](crate::config) if you open the store by name. If the CLI would use another one, because of
+    /// `FENCEPOST_NAMESPACE` or the configuration, opening fails until you set one here.
     pub fn namespace(mut self, namespace: Namespace) -> Self {
         self.namespace = Some(namespace);
         self

@@ -36,8 +36,8 @@ class Task:
         while True:
             try:
                 with contextlib.suppress(fencepost.Unsupported):
-                    return fencepost.open(ROLE["url"], fenced=True)
-                return fencepost.open(ROLE["url"])
+                    return fencepost.open(ROLE["url"], namespace="fencepost", fenced=True)
+                return fencepost.open(ROLE["url"], namespace="fencepost")
             except fencepost.Error as error:
                 self.report("failed", why=str(error))
                 time.sleep(0.3)

@@ -44,6 +44,7 @@ mod serve;
 mod short_faults;
 mod signals;
 mod stderr;
+mod stored_data;
 mod stores;
 mod storm;
 mod terminal;

@@ -36,6 +36,7 @@ mod scoped;
 mod settings;
 mod several;
 mod shards;
+mod stored_values;
 mod table_faults;
 mod table_kinds;
 mod table_requests;

@@ -31,6 +31,12 @@ async fn a_late_holder_cannot_overwrite_an_object() {
         assert_eq!(bucket.put("data/late", b"late", fence(1), Some(&checked.tag)).await.unwrap(), Put::Conflict);
         assert_matches!(object.replace(fence(1), b"late").await, Err(Refused::Stale { seen }) if seen == fence(2));
         assert_eq!(bucket.get("data/late").await.unwrap().unwrap().body, b"from before");
+
+        // Users have objects in this format.
+        let stored = format!("fencepost-object 1 7 {}\ncontent", "01".repeat(20));
+        server.request("PUT", "bucket/app/data/stored", &["--data-binary", &stored]).unwrap();
+        let stored = bucket.get("data/stored").await.unwrap().unwrap();
+        assert_eq!((stored.fence, &*stored.body), (Some(fence(7)), &b"content"[..]));
     }
 }
 

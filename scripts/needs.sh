@@ -82,7 +82,7 @@ need_checkout() {
 
 # is_published CRATE
 is_published() {
-    ! grep -qs '^publish = false' {crates,crates/laboratory,crates/testing,tests,.}/"${1#fencepost-}/Cargo.toml"
+    ! grep -qs '^publish = false' {crates,crates/laboratory,crates/testing,.}/"${1#fencepost-}/Cargo.toml"
 }
 
 # invalidate_our_crates TARGET_FOLDER: makes cargo build them again. It compares only the times of our files, so it could accept

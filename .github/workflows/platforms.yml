@@ -27,7 +27,6 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # some tests build earlier releases
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
       - run: git config --global --add safe.directory "$PWD"

@@ -24,7 +24,7 @@ jobs:
     steps:
       - uses: actions/checkout@v7
         with:
-          fetch-depth: 0 # the trial of an upgrade builds earlier releases
+          fetch-depth: 0 # the trials take earlier releases from Git
           persist-credentials: false
       - name: Compare the tag with the version
         if: github.event_name == 'push'

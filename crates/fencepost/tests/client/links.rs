@@ -89,6 +89,28 @@ fn each_package_that_a_page_names_has_todays_version() {
     assert!(count > 0, "no name of a package was found");
 }
 
+/// `scripts/trials/try-last-recipes` checks that the list has exactly the recipes that fail.
+#[test]
+fn each_intended_break_points_to_its_step_on_the_upgrade_page() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let upgrade = fs::read_to_string(root.join("docs/operations/upgrade.md")).unwrap();
+    let section = &upgrade[upgrade.find(concat!("\n## To ", env!("CARGO_PKG_VERSION"), "\n")).unwrap()..];
+    let mut steps = page(section).anchors;
+    // The section's own heading is a step only if it has no others.
+    if steps.len() > 1 {
+        steps.remove(&format!("to-{}", env!("CARGO_PKG_VERSION").replace('.', "")));
+    }
+
+    let list = fs::read_to_string(root.join("tests/last-release/breaks.txt")).unwrap();
+    let mut step = "";
+    for line in list.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        match line.strip_prefix("    ") {
+            Some(recipe) => assert!(steps.contains(step), "{recipe} points to {step:?}, but the steps are {steps:?}"),
+            None => step = line,
+        }
+    }
+}
+
 #[test]
 fn a_broken_link_is_found() {
     let folder = tempfile::tempdir().unwrap();

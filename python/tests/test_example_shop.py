@@ -86,3 +86,7 @@ def test_the_example_shop_runs_on_sqlite_as_its_readme_says(tmp_path: Path) -> N
         finally:
             demo.kill()
             demo.wait()
+
+
+def test_the_admin_site_never_undoes_a_holders_commit() -> None:
+    run(dict(os.environ), str(Path(__file__).with_name("admin_site.py")))  # Django can be set up only once

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 import warnings
 from typing import Any
 from unittest import mock, skipIf
@@ -92,7 +93,10 @@ class AdminTests(InShop):
         self.client.force_login(User.objects.create_superuser("admin"))
 
     def post(self, page: str, **fields: object) -> None:
-        self.assertEqual(self.client.post(f"/admin/sales/{page}", fields).status_code, 302)
+        """Open the page, and send the fields along with its record of the values that it showed."""
+        url = f"/admin/sales/{page}"
+        shown = dict(re.findall(r'name="(shown-.+?)" value="(.+?)"', self.client.get(url).content.decode()))
+        self.assertEqual(self.client.post(url, {**shown, **fields}).status_code, 302)
 
     def test_add_change_and_delete(self) -> None:
         self.post("order/add/", account=1, total=5)
@@ -102,9 +106,9 @@ class AdminTests(InShop):
         self.assertEqual((Account.objects.count(), Order.objects.count()), (2, 0))
 
     def test_the_list_edits_and_deletes(self) -> None:
-        rows = {"form-TOTAL_FORMS": 1, "form-INITIAL_FORMS": 1, "form-0-id": 1, "form-0-customer": 2}
+        rows = {"form-TOTAL_FORMS": 1, "form-INITIAL_FORMS": 1, "form-0-id": 3, "form-0-customer": 1}
         self.post("account/", _save="Save", **rows)
-        self.assertEqual(Account.objects.get(pk=1).customer_id, 2)
+        self.assertEqual(Account.objects.get(pk=3).customer_id, 1)
         self.post("account/", action="delete_selected", post="yes", _selected_action=[1, 2])
         self.assertEqual(self.balances(), [1000])
 
@@ -115,9 +119,9 @@ class AdminTests(InShop):
         self.assertEqual(self.balances(), [])
 
     def test_the_admin_respects_the_lock(self) -> None:
-        everything = {"action": "delete_selected", "post": "yes", "select_across": 1, "_selected_action": 2}
+        everything: Any = {"action": "delete_selected", "post": "yes", "select_across": 1, "_selected_action": 2}
         with self.store.locks.lock("accounts/1"), mock.patch.object(AccountAdmin, "lock_wait", 0):
-            self.post("account/1/change/", customer=2)
-            self.post("account/", **everything)
-        self.assertContains(self.client.get("/admin/sales/account/"), "accounts/1 is held by", 2)
+            for page, fields in (("account/1/change/", {"customer": 2}), ("account/", everything)):
+                self.post(page, **fields)
+                self.assertContains(self.client.get("/admin/sales/account/"), "accounts/1 is held by", 1)
         self.assertEqual(Account.objects.filter(customer=1).count(), 2)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import functools
 import re
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
 from django.contrib import admin, messages
@@ -17,6 +17,7 @@ from django.http import HttpResponseRedirect
 
 import fencepost
 from fencepost._options import Span
+from fencepost.django._forms import merging
 from fencepost.django.transactions import bypass, fenced
 
 __all__ = ["BypassAdmin", "FencedAdmin"]
@@ -72,8 +73,8 @@ class BypassAdmin(admin.ModelAdmin):  # type: ignore[misc]
 class FencedAdmin(BypassAdmin):
     """Takes the lock of each object that it changes or deletes, and shuts older holders out.
 
-    New objects, inlines and cascades are written with a bypass. A form saves all its fields as the user saw them, so
-    list those that holders change, such as a balance, in `readonly_fields`.
+    If a holder changes a field while the form is open, saving keeps the holder's value, or shows an error if the user
+    has changed that field too. New objects, inlines and cascades are written with a bypass.
     """
 
     locks: fencepost.Locks
@@ -95,6 +96,19 @@ class FencedAdmin(BypassAdmin):
             return [*super().check(**given)]
         missing = checks.Error("A FencedAdmin needs `locks` and `lock_name`.", obj=type(self), id="fencepost.E002")
         return [*super().check(**given), missing]
+
+    def get_form(self, *args: Any, **given: Any) -> Any:
+        """Keep the object's form from undoing a holder's changes."""
+        return merging(super().get_form(*args, **given))
+
+    def get_changelist_form(self, *args: Any, **given: Any) -> Any:
+        """Do the same for `list_editable`."""
+        return merging(super().get_changelist_form(*args, **given))
+
+    def get_formsets_with_inlines(self, *args: Any, **given: Any) -> Iterator[tuple[Any, Any]]:
+        """Do the same for inlines."""
+        for formset, inline in super().get_formsets_with_inlines(*args, **given):
+            yield type(formset.__name__, (formset,), {"form": merging(formset.form)}), inline
 
     def get_urls(self) -> list[Any]:
         """Keep ATOMIC_REQUESTS from beginning a transaction before the lock."""

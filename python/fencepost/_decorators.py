@@ -13,9 +13,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Union, overload
 
 from fencepost import _native
-from fencepost._leases import BaseLease, logger
+from fencepost._leases import BaseLease
 from fencepost._options import Span
-from fencepost._warnings import warn
 from fencepost.errors import Invalid
 
 if TYPE_CHECKING:
@@ -28,6 +27,7 @@ Wrapper = TypeVar("Wrapper")
 
 NameFrom = Union[str, Callable[..., str], None]
 
+_MAIN = ("__main__", "__mp_main__")  # a spawned child of multiprocessing runs the script under the second name
 _MANAGERS = (contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager)
 _lease: ContextVar[BaseLease] = ContextVar("fencepost.lease")
 
@@ -79,7 +79,11 @@ def check_arguments(usage: str, name: str | None, name_from: NameFrom, *spans: S
 
 
 class Naming:
-    """How the calls of a decorated function name their locks."""
+    """How the calls of a decorated function name their locks.
+
+    An error about a name prints the name that the function would get, so that the user can keep it: with any other,
+    hosts that still run the previous code would take a different lock.
+    """
 
     def __init__(self, function: Callable[..., object], name: str | None, name_from: NameFrom) -> None:
         _check_function(function)
@@ -94,11 +98,20 @@ class Naming:
         else:
             fixed = self._source = _own_name(function) if self._source is None else self._source
             self.of_call = lambda *_args, **_given: fixed
-            if re.search(r"\{.*\}", fixed):
-                warn(
-                    f"all calls share the one lock {fixed!r}; to fill in arguments, write `name_from={fixed!r}`, "
-                    "where doubled braces stay braces"
-                )
+            _check_no_template(fixed, function)
+
+    @classmethod
+    def of_job(cls, function: Callable[..., object], name: str | None, name_from: NameFrom) -> Naming:
+        """Name the calls of `once_per` or `on_schedule`, which skip a call if another has run under the same name."""
+        naming = cls(function, name, name_from)
+        parameters = [each for each in _parameters(function) if each not in ("self", "cls")]
+        if parameters and name is None and name_from is None:
+            own = naming.of_call()
+            raise Invalid(
+                f"{own} would run for the first caller's `{parameters[0]}`, and skip all other values; to run it for "
+                f'each value, pass `name_from="{own}/{{{parameters[0]}}}"`, and to run it once for all, `name="{own}"`'
+            )
+        return naming
 
     def note(self, client: _native.Client, wrapper: Wrapper) -> Wrapper:
         """Note the lock on the decorated function. Raise `Invalid` if an inner decorator takes the same one."""
@@ -111,6 +124,23 @@ class Naming:
             )
         vars(wrapper)["_fencepost_locks"] = (*taken, (id(client), self._source))
         return wrapper
+
+
+def _parameters(function: Callable[..., object]) -> list[str]:
+    try:
+        return list(inspect.signature(function).parameters)
+    except ValueError:  # some built-in functions have no signature
+        return []
+
+
+def _check_no_template(name: str, function: Callable[..., object]) -> None:
+    """Raise if braces in a fixed name refer to a parameter. Others, such as a Redis hash tag, are just text."""
+    if set(re.findall(r"\{(\w+)[.\[!:}]", name)) & set(_parameters(function)):
+        escaped = name.replace("{", "{{").replace("}", "}}")
+        raise Invalid(
+            f"`name` is not a template, so all calls would share the lock {name!r}; to fill in the arguments, "
+            f'write `name_from="{name}"`, and to keep that one lock, `name_from="{escaped}"`'
+        )
 
 
 def _fields(template: str) -> list[str]:
@@ -171,9 +201,11 @@ def _own_name(function: Callable[..., object]) -> str:
         raise Invalid("all lambdas would share one lock; give the lock a name")
     name = name_of(function)
     # uWSGI and mod_wsgi name the module of a WSGI script after its path, which often differs between releases.
-    if name.startswith(("uwsgi_file_", "_mod_wsgi_")):
-        message = "the lock %r is named after this script's path, so a copy elsewhere takes another lock; set `name`"
-        logger.warning(message, name)
+    if name.startswith(("uwsgi_file_", "_mod_wsgi_")) or _is_script(function.__module__):
+        raise Invalid(
+            f"{function.__qualname__} is defined in a script, so its lock would be named after the way the program "
+            f'was started, and another process could get another name; pass `name="{name}"`'
+        )
     return name
 
 
@@ -204,11 +236,15 @@ def finished(function: Callable[..., object], result: Result) -> Result:
 
 
 def name_of(function: Callable[..., object]) -> str:
-    """Return the name of a function, the same in each process that runs the same program."""
+    """Return the name of a function with that of its module, or of its file if that was run as a script."""
     module = function.__module__
-    # A spawned child of multiprocessing runs the script under the second name.
-    if module in ("__main__", "__mp_main__"):
+    if module in _MAIN:
         main = sys.modules[module]
         spec = getattr(main, "__spec__", None)
         module = spec.name if spec else Path(getattr(main, "__file__", module)).stem
     return f"{module}.{function.__qualname__}"
+
+
+def _is_script(module: str) -> bool:
+    """Return whether Python doesn't know the name by which others import this module, as it does with `python -m`."""
+    return module in _MAIN and getattr(getattr(sys.modules[module], "__spec__", None), "name", module) in _MAIN

@@ -5,12 +5,15 @@ from __future__ import annotations
 import contextlib
 import inspect
 import logging
+import sys
 import threading
 from collections.abc import Callable, Iterator
-from typing import Optional
+from typing import Any, Optional
 
+from fencepost import _greenlets
 from fencepost._callers import running
 from fencepost._leases import logger
+from fencepost._os import is_first_thread
 from fencepost.errors import Error, Invalid, Lost
 
 OnError = Optional[Callable[[Exception], object]]
@@ -76,7 +79,12 @@ def logging_end(name: str) -> Iterator[None]:
 
 
 def check_work(work: Callable[..., object], method: str) -> None:
-    """Raise if each call of `work(lease)` would fail."""
+    """Raise if `work(lease)` could never run, or if each call would fail."""
+    if _is_starved_by_uwsgi():
+        raise Invalid(
+            f"uWSGI runs no threads between requests, so `{method}` would keep its lock without doing the work; "
+            "start uWSGI with `--enable-threads`, or add `enable-threads = true` to its configuration"
+        )
     try:
         inspect.signature(work, follow_wrapped=False).bind(None)  # a decorator may add or drop arguments
     except ValueError:
@@ -84,3 +92,12 @@ def check_work(work: Callable[..., object], method: str) -> None:
     except TypeError as error:
         advice = "pass a function that takes the lease as its one argument"
         raise Invalid(f"`{method}` cannot call `work(lease)`: {error}; {advice}") from None
+
+
+def _is_starved_by_uwsgi() -> bool:
+    """Return whether a worker of uWSGI keeps the GIL while it is idle. The renewals would go on, as they need none."""
+    uwsgi: Any = sys.modules.get("uwsgi")
+    if getattr(uwsgi, "has_threads", True):
+        return False
+    # A mule's own code and a greenlet need no further thread.
+    return not (is_first_thread() and (uwsgi.mule_id() or _greenlets.current_hub()))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import inspect
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from datetime import datetime, timezone, tzinfo
@@ -13,7 +12,6 @@ from fencepost import _celery, _native
 from fencepost._decorators import NameFrom, Naming, check_arguments
 from fencepost._leases import logger
 from fencepost._options import Options, Span
-from fencepost._warnings import warn
 from fencepost.errors import Error, Invalid
 
 Expressions = Union[str, Sequence[str]]
@@ -71,17 +69,7 @@ class Scheduled:
     def naming(name: str | None, name_from: NameFrom) -> Callable[[Callable[..., object]], Naming]:
         """Check the names of the decorator, and return how it names the calls of a function."""
         check_arguments(_USAGE, name, name_from)
-
-        def name_calls(function: Callable[..., object]) -> Naming:
-            naming = Naming(function, name, name_from)
-            if name is None and name_from is None and set(inspect.signature(function).parameters) - {"self", "cls"}:
-                warn(
-                    f"{naming.of_call()} runs once for each tick, whatever its arguments are; to run it once for each "
-                    "argument, set `name_from`, and otherwise `name`"
-                )
-            return naming
-
-        return name_calls
+        return lambda function: Naming.of_job(function, name, name_from)
 
     def timer(self, client: _native.Client, name: str) -> _native.Timer:
         """Return a timer for the ticks from now on."""

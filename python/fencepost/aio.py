@@ -340,15 +340,16 @@ class Locks(Jobs[Lock]):
         interval. The first call in a period runs the function, and the others return None. A failed run uses up the
         period too, unless you set `retry_failed`.
 
-        The function runs under a lock that is named as with `exclusive`, and each name has its own period. Runs are
-        recorded for `fencepost jobs` only if the name doesn't depend on the arguments.
+        The function runs under a lock that is named as with `exclusive`, and each name has its own period, so a
+        function with parameters needs `name` or `name_from`. Runs are recorded for `fencepost jobs` only if the name
+        doesn't depend on the arguments.
         """
         check_arguments('once_per("1h")', name, name_from, period)
 
         def decorate(
             function: Callable[Given, Awaitable[Result]],
         ) -> Callable[Given, Coroutine[Any, Any, Result | None]]:
-            naming = Naming(function, name, name_from)
+            naming = Naming.of_job(function, name, name_from)
 
             @functools.wraps(function)
             async def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
@@ -397,9 +398,9 @@ class Locks(Jobs[Lock]):
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result]]]:
         """Decorate a function so that only one call runs at a time, across all your processes.
 
-        The lock is named after the function, unless you pass `name`. To lock something that depends on the arguments,
-        pass `name_from`: either a template such as `"orders/{order.id}"`, or a function with the same parameters. The
-        other options are those of `lock`.
+        The lock is named after the function and its module, unless you pass `name`, as you must in a script. To lock
+        something that depends on the arguments, pass `name_from`: either a template such as `"orders/{order.id}"`, or a
+        function with the same parameters. The other options are those of `lock`.
 
         Inside the function, `fencepost.current_lease()` returns the lease. If it is lost, a coroutine is cancelled and
         the call raises `Lost`.

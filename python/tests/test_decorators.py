@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from datetime import date
+from functools import partial
 from types import SimpleNamespace
 from typing import Any
 from uuid import UUID
@@ -39,10 +40,35 @@ def test_the_name_comes_from_the_arguments(redis_locks: fencepost.Locks, naming:
         fencepost.current_lease()
 
 
-def test_a_name_with_braces_keeps_its_meaning_and_warns(redis_locks: fencepost.Locks) -> None:
-    with pytest.warns(RuntimeWarning, match="name_from"):
-        held = redis_locks.exclusive("orders/{order}")(lambda order: redis_locks.states())
-    assert [state.name for state in held(42)] == ["orders/{order}"]
+@pytest.mark.quick
+def test_a_name_that_would_skip_other_arguments_is_refused_with_the_lines_to_write(
+    fencepost_store: MemoryStore,
+) -> None:
+    def digest(user: Any) -> str:
+        return fencepost.current_lease().name
+
+    locks = fencepost_store.locks
+    own = f"{__name__}.{digest.__qualname__}"
+    jobs: list[Any] = [partial(each.once_per, "1h") for each in (locks, locks.aio)]
+    jobs += [partial(each.on_schedule, "0 3 * * *") for each in (locks, locks.aio)]
+    for job in jobs:
+        with pytest.raises(fencepost.Invalid, match=f'`name_from="{own}/{{user}}"`.*`name="{own}"`'):
+            job()(digest)
+        job("all users")(digest)
+    for decorator in [*jobs, locks.exclusive]:
+        with pytest.raises(fencepost.Invalid, match=r'name_from="a/{user.id}".*name_from="a/{{user.id}}"'):
+            decorator("a/{user.id}")(digest)
+
+    assert locks.exclusive(name_from="a/{{user.id}}")(digest)("ann") == "a/{user.id}"
+    assert locks.exclusive("{shop}:digest")(digest)("ann") == "{shop}:digest"
+    assert locks.exclusive()(digest)("ann") == own
+
+    class Report:
+        @locks.once_per("1h")
+        def send(self) -> str:
+            return "sent"
+
+    assert Report().send() == "sent"
 
 
 def test_a_wrong_decorator_fails_where_it_is_written(redis_locks: fencepost.Locks) -> None:
@@ -163,4 +189,4 @@ def test_decorated_functions_keep_their_types(redis_locks: fencepost.Locks) -> N
 
     assert asyncio.run(main()) == [1, 2, 3, 4]
     assert assert_type(redis_locks.exclusive()(plain)(5), int) == 5
-    assert assert_type(redis_locks.once_per("1h")(plain)(6), "int | None") == 6
+    assert assert_type(redis_locks.once_per("1h", "c")(plain)(6), "int | None") == 6

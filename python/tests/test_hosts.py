@@ -1,14 +1,16 @@
-"""What the package needs inside uWSGI, mod_wsgi and a bundle, tested without them."""
+"""What the package needs inside uWSGI, mod_wsgi and a bundle."""
 
 from __future__ import annotations
 
+import os
 import shutil
+import subprocess
 import sys
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from conftest import Program, python, run
+from conftest import Program, need, python, run, until
 
 import fencepost
 
@@ -39,12 +41,53 @@ def test_a_python_that_ends_inside_cs_exit_can_use_and_release_locks(
 
 
 @pytest.mark.parametrize("module", ["uwsgi_file__srv_v7_app", "_mod_wsgi_952abfc53d571b868144d03fa4e43e55"])
-def test_a_lock_that_is_named_after_a_path_gets_a_warning(module: str, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_lock_that_would_be_named_after_a_path_is_refused(module: str) -> None:
     names = {"__name__": module, "locks": fencepost.open("memory:hosts")}
     run("@locks.exclusive('ship')\ndef ship(): ...", **names)
-    assert not caplog.text
-    run("@locks.exclusive()\ndef ship(): ...", **names)
-    assert "set `name`" in caplog.text
+    with pytest.raises(fencepost.Invalid, match=f'name="{module}.ship"'):
+        run("@locks.exclusive()\ndef ship(): ...", **names)
+
+
+JOBS = """
+import fencepost, sys, threading, time, uwsgi
+locks = fencepost.open("memory:uwsgi")
+
+def job():
+    def work(lease):
+        time.sleep(0.1)  # without threads, this would return only at the next request
+        print("has worked", flush=True)
+    try:
+        locks.CALL
+    except fencepost.Invalid as error:
+        print(error, flush=True)
+
+if uwsgi.mule_id():
+    job()
+else:
+    threading.Thread(target=job, daemon=True).start()
+    time.sleep(0.05)
+application = print
+"""
+
+
+@pytest.mark.parametrize("call", ["lead('a', work)", "schedule('a', '* * * * * *', work)"])
+@pytest.mark.parametrize("options", ["--wsgi-file=app.py", "--wsgi-file=app.py --enable-threads", "--mule=app.py"])
+def test_a_job_works_in_uwsgi_or_is_refused(tmp_path: Path, call: str, options: str) -> None:
+    need("uWSGI")
+    (tmp_path / "app.py").write_text(JOBS.replace("CALL", call))
+    version = [
+        int(part) for part in subprocess.check_output(["uwsgi", "--version"], text=True).split("-")[0].split(".")
+    ]
+    is_starved = options == "--wsgi-file=app.py" and version < [2, 0, 27]  # from then on, threads are the default
+    words = f"uwsgi --plugin=python3 --master --lazy-apps --socket=socket --logto=log {options}".split()
+    log = tmp_path / "log"
+    log.touch()
+    with subprocess.Popen(words, cwd=tmp_path, start_new_session=True) as server:
+        try:
+            until(lambda: ("start uWSGI with `--enable-threads`" if is_starved else "has worked") in log.read_text())
+        finally:
+            os.killpg(server.pid, 9)
+            print(log.read_text())
 
 
 @pytest.mark.parametrize("group", ["", "localhost|/shop"])

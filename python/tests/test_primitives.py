@@ -130,7 +130,7 @@ def test_a_result_that_cannot_be_kept_is_not_computed_twice(
 def test_a_timer_on_many_hosts_runs_the_function_once(locks: fencepost.Locks) -> None:
     runs = []
 
-    @locks.once_per("1h")
+    @locks.once_per("1h", "cleanup")
     def cleanup(what: str) -> str:
         runs.append(what)
         return what

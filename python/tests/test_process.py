@@ -310,15 +310,14 @@ def test_the_threads_of_a_child_keep_their_locks_after_its_target_has_returned(p
     assert parent.communicate()[0] == "done\n"
 
 
-def test_a_function_of_a_script_has_the_same_lock_in_a_spawned_child(tmp_path: Path) -> None:
-    script = tmp_path / "job.py"
+def test_a_function_of_a_program_has_one_lock_however_it_is_started_or_is_refused(tmp_path: Path) -> None:
     text = """
         import fencepost, multiprocessing
         locks = fencepost.open("memory:job")
 
         @locks.exclusive()
         def work():
-            print(bool(locks.state("job.work").holders), flush=True)
+            print(fencepost.current_lease().name, flush=True)
 
         if __name__ == "__main__":
             work()
@@ -326,5 +325,14 @@ def test_a_function_of_a_script_has_the_same_lock_in_a_spawned_child(tmp_path: P
             child.start()
             child.join()
     """
-    script.write_text(textwrap.dedent(text))
-    assert subprocess.run([sys.executable, script], capture_output=True, text=True).stdout == "True\nTrue\n"
+    (tmp_path / "shop").mkdir()
+    for file in ("job.py", "__main__.py"):
+        (tmp_path / "shop" / file).write_text(textwrap.dedent(text))
+
+    def start(*words: str) -> str:
+        ended = subprocess.run([sys.executable, *words], cwd=tmp_path, capture_output=True, text=True)
+        return ended.stdout + ended.stderr
+
+    assert start("-m", "shop.job") == "shop.job.work\n" * 2
+    assert start("shop/job.py").endswith('pass `name="job.work"`\n')
+    assert start("shop").endswith('pass `name="__main__.work"`\n')

@@ -137,8 +137,6 @@ def test_each_name_from_the_arguments_has_its_own_ticks(
         each = locks.on_schedule([DAILY, DAILY], name_from=f"{place}/{{tenant}}", time_zone=zone)(report)
         assert [each("a"), each("b"), each("a")] == ["a", "b", None]
     until(lambda: "is far from its tick" in caplog.text and "(-01:30)" in caplog.text)
-    with pytest.warns(fencepost.LockWarning, match="whatever its arguments are"):
-        locks.on_schedule(DAILY)(report)
     locks.on_schedule("0 0 9 1-7 * MON")
     assert "in Spring both must" in caplog.text
 

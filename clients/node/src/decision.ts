@@ -6,11 +6,11 @@ const ASK_AGAIN_MS = 1000;
 /** After its own failed run, a host asks this long after each tick, but at most a quarter of the interval. */
 const YIELD_MS = 1000;
 
-/** The reply to `next`. A service before 0.1.4 sends only the first two fields. */
+/** The reply to `next`. */
 export interface Next {
   tick_unix_ms: number;
   remaining_ms: number;
-  joinable?: boolean;
+  joinable: boolean;
   recheck_ms?: number;
   latest_tick_unix_ms?: number;
   elapsed_ms?: number;
@@ -65,8 +65,7 @@ export function decide(next: Next, host: Host): Decision {
       if (next.joinable || next.catch_up) return run;
       break;
     case "again":
-      // A service before 0.1.4 has no `joinable`, and tells only in `begin` whether a failed run gets another attempt.
-      if (host.lastRun === "just_failed" && next.joinable !== false) return { kind: "retry" };
+      if (host.lastRun === "just_failed" && next.joinable) return { kind: "retry" };
       if (next.joinable) return { kind: "stand_by", tick: latest, afterMs: ASK_AGAIN_MS };
       break;
   }

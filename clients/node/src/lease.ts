@@ -1,5 +1,5 @@
 import { type Activities, forwardAbort } from "./activities.js";
-import { failure, InvalidRequestError, LeaseLostError, warn } from "./errors.js";
+import { failure, LeaseLostError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
@@ -230,16 +230,9 @@ export class RenewedLease implements Lease {
     return loss;
   }
 
-  async #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
+  #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
     const operation = this.#releaseOperation;
     const fields = operation === "finish" ? { ...this.#identity, outcome } : this.#identity;
-    try {
-      await sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost: !!loss });
-    } catch (error) {
-      // A service before 0.1.5 knows no outcomes for a stop.
-      const isStop = operation === "finish" && (outcome === "stopped" || outcome === "returned_after_stop");
-      if (!(isStop && error instanceof InvalidRequestError)) throw error;
-      await this.#sendRelease("failed", loss);
-    }
+    return sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost: !!loss });
   }
 }

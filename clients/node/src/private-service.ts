@@ -3,14 +3,13 @@
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { existsSync, rmdirSync, rmSync } from "node:fs";
-import { Agent, type RequestOptions } from "node:http";
+import type { RequestOptions } from "node:http";
 import type { Socket } from "node:net";
 import { dirname } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { closed } from "./activities.js";
 import { failure, messageOf, warn } from "./errors.js";
-import { AGENT_OPTIONS } from "./service.js";
 
 /** The service gives up on its store earlier. This limit is for a program that hangs. */
 const START_TIMEOUT_MS = 60_000;
@@ -54,7 +53,6 @@ export class PrivateService {
     this.#spawn = () => {
       const child = spawn(/* turbopackIgnore: true */ program, ["serve", "--private"], options);
       child.stdin?.on("error", () => {}); // its exit says more
-      // A program before 0.1.5 ignores this line, and keeps the locks.
       if (takeover === undefined) child.stdin?.write("release-after-children\n");
       else if (takeover) child.stdin?.write("release\n");
       return child;
@@ -108,8 +106,7 @@ export class PrivateService {
     child.unref();
     // In Bun, not every pipe has `unref`.
     for (const pipe of [child.stdin, child.stdout, child.stderr]) (pipe as Socket).unref?.();
-    // A copy of this package before 0.1.7 can share this service, and needs `path` and `agent` for `node:http`.
-    return { socketPath, path: "", agent: new Agent(AGENT_OPTIONS) };
+    return { socketPath };
   }
 
   /** A service that still runs ends when its stdin closes. It must keep the leases, which its successor renews. */

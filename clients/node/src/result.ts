@@ -6,8 +6,6 @@ import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import { type Endpoint, STORE_TIMEOUT_MS } from "./transport.js";
 import type { Watchdog } from "./watchdog.js";
 
-/** A service parses a result with this many levels but cannot store it, and so records the work as done. */
-const UNSTORABLE_DEPTH = 126;
 const UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
 /** The lease under which the work ran. */
@@ -36,7 +34,7 @@ async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
   // The service has already tried to record the work without its result, if that could help.
   if (hasCode(cause, "unavailable")) return UNCONFIRMED;
   try {
-    await markDone(key);
+    await keep(key, { without_result: true });
   } catch (error) {
     // If the first request failed in an outage, these codes prove no loss: the lease may have ended after the work,
     // and the stored result may be our own.
@@ -46,18 +44,6 @@ async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
     if (!isMarked) return UNCONFIRMED;
   }
   return "its result cannot be stored, so later calls fail with the code not-kept";
-}
-
-async function markDone(key: HeldKey): Promise<void> {
-  try {
-    await keep(key, { without_result: true });
-  } catch (error) {
-    if (!hasCode(error, "invalid")) throw error;
-
-    // A service before 0.1.6 lacks that field. A long result would have the same effect, but a proxy may refuse it.
-    const result = JSON.parse("[".repeat(UNSTORABLE_DEPTH) + "]".repeat(UNSTORABLE_DEPTH));
-    await keep(key, { result });
-  }
 }
 
 /** Repeats the request for the time that the lease has now. Renewals add none: a proxy may cut only this request. */

@@ -74,7 +74,6 @@ function ticks(): Row[] {
     [{ ...next, catch_up: true }, again, skip],
     [{ ...next, joinable: true }, again, { kind: "stand_by", tick: 0, afterMs: 1000 }],
     [{ ...next, joinable: true }, { ...again, lastRun: "just_failed" }, { kind: "retry" }],
-    [{ ...next, joinable: undefined }, { ...again, lastRun: "just_failed" }, { kind: "retry" }],
     [next, { ...again, lastRun: "just_failed" }, { ...skip, afterMs: 60_800 }],
   ];
 }

@@ -11,7 +11,6 @@ import { ask, eventually, who } from "./servers.js";
 
 const cron = "* * * * * *";
 const ttlMs = 6000;
-const deliver: Fault = (_, reply, socket) => socket.write(reply);
 
 export const ENDINGS: Cases = {
   async "once does not repeat work whose result has no JSON"({ client, service }) {
@@ -30,18 +29,12 @@ export const ENDINGS: Cases = {
     }
   },
 
-  async "once does not repeat work whose result is too long, also with a service before 0.1.6"(world) {
-    const { client, servers, service } = world;
-    const makeUnknown = (request: string) => request.replace("without_result", "WITHOUT_RESULT");
-    const older = await relay(servers.test, service, deliver, makeUnknown);
-
-    for (const [version, direct] of Object.entries({ current: service, older })) {
-      const nginx = await servers.defaultNginx(direct, "client_max_body_size 1k;");
-      for (const [limit, kib] of Object.entries({ nginx: 100, cell: 257, request: 300 })) {
-        const target = limit === "nginx" ? nginx : direct;
-        await (await begin(client, target, `${version}/${limit}`)).finish("é".repeat(kib * 512));
-        await expectNotKept(client, target, `${version}/${limit}`);
-      }
+  async "once does not repeat work whose result is too long"({ client, servers, service }) {
+    const nginx = await servers.defaultNginx(service, "client_max_body_size 1k;");
+    for (const [limit, kib] of Object.entries({ nginx: 100, cell: 257, request: 300 })) {
+      const target = limit === "nginx" ? nginx : service;
+      await (await begin(client, target, limit)).finish("é".repeat(kib * 512));
+      await expectNotKept(client, target, limit);
     }
   },
 

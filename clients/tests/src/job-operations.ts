@@ -50,19 +50,6 @@ export const JOB_OPERATIONS: Cases = {
     assert.deepEqual(await outcomes(service), ["failed", "succeeded"]);
   },
 
-  async "a job's stopped run fails at a service that knows no such outcome"({ client, servers, service }) {
-    const makeUnknown = (request: string) =>
-      request.replace(/"(stopped|returned_after_stop)"/, (it) => it.toUpperCase());
-    const older = await relay(servers.test, service, (_, reply, socket) => socket.write(reply), makeUnknown);
-    for (const step of ["return", "throw"] as const) {
-      const job = client.start("schedule", older, "a", { cron, ttlMs: 600_000 });
-      await job.expect("held");
-      await stop(job, step);
-      assert.deepEqual((await who(service, "a")).holders, []);
-    }
-    assert.deepEqual(await outcomes(service), ["failed", "failed"]);
-  },
-
   async "a job's host lets the others go first after its own failure"({ client, service }) {
     const job = client.start("schedule", service, "a", { cron: "*/4 * * * * *" });
     await job.expect("held");

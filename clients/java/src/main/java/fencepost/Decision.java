@@ -45,9 +45,8 @@ record Decision(Kind kind, long tick, long afterMs) {
     record Host(long handledTick, long sinceStartMs, LastRun lastRun, long sinceRunMs, long waitMs) {}
 
     /**
-     * The reply to {@code next}. A service before 0.1.4 sends only the next tick and the time until then. Later ones
-     * describe the latest tick too: it is {@code joinable} if it has begun, has no success and has attempts left,
-     * {@code catch_up} lets a host that started after it run it, and {@code recheck_ms} says when to ask again.
+     * The reply to {@code next}. The latest tick is {@code joinable} if it has begun, has no success and has attempts
+     * left, {@code catch_up} lets a host that started after it run it, and {@code recheck_ms} says when to ask again.
      */
     record Next(JsonObject reply) {
         long number(String field, long otherwise) {
@@ -104,9 +103,7 @@ record Decision(Kind kind, long tick, long afterMs) {
     }
 
     private static Kind lookAgain(Next next, Host host) {
-        // A service before 0.1.4 tells only in `begin` whether a failed run gets another attempt.
-        boolean mayRetry = next.isSet("joinable") || !next.reply().has("joinable");
-        if (host.lastRun() == LastRun.JUST_FAILED && mayRetry) {
+        if (host.lastRun() == LastRun.JUST_FAILED && next.isSet("joinable")) {
             return Kind.RETRY;
         }
         return next.isSet("joinable") ? Kind.STAND_BY : leaveAlone(next);

@@ -3,7 +3,6 @@ package fencepost;
 import com.google.gson.Gson;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
-import com.google.gson.JsonParser;
 import com.google.gson.JsonPrimitive;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
@@ -13,8 +12,6 @@ import java.util.function.Consumer;
  * because the work has had its effect, and the next caller must not repeat it.
  */
 record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
-    /** A service can parse JSON that is nested this deep but cannot store it, so it only marks the work as done. */
-    private static final int UNSTORABLE_DEPTH = 126;
     private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
     /** Stores the value, or else that the work is done. Returns what the worker gets. Throws only after a loss. */
@@ -47,7 +44,7 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
             return UNCONFIRMED;
         }
         try {
-            markDone();
+            keep("without_result", new JsonPrimitive(true));
         } catch (FencepostException error) {
             // If the first request failed in an outage, this proves no loss: the lease may have ended after the work,
             // and the stored result may be our own.
@@ -61,15 +58,6 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
             }
         }
         return "its result cannot be stored, so later calls fail with the code not-kept";
-    }
-
-    private void markDone() {
-        try {
-            keep("without_result", new JsonPrimitive(true));
-        } catch (InvalidRequestException unknownField) {
-            // The service is older than 0.1.6. A long result would have the same effect, but a proxy may refuse it.
-            keep("result", JsonParser.parseString("[".repeat(UNSTORABLE_DEPTH) + "]".repeat(UNSTORABLE_DEPTH)));
-        }
     }
 
     /**

@@ -48,17 +48,6 @@ public final class Run extends Lease {
     @Override
     void release(boolean isLost) {
         Outcome ended = isLost && outcome != Outcome.NOT_STARTED ? Outcome.FAILED : outcome;
-        try {
-            finish(ended, isLost);
-        } catch (InvalidRequestException error) {
-            if (ended != Outcome.STOPPED && ended != Outcome.RETURNED_AFTER_STOP) {
-                throw error;
-            }
-            finish(Outcome.FAILED, isLost); // a service before 0.1.5 knows no outcomes for a stop
-        }
-    }
-
-    private void finish(Outcome ended, boolean isLost) {
         JsonObject fields = new JsonObject();
         fields.addProperty("outcome", ended.name().toLowerCase(Locale.ROOT));
         sendRelease(fields, isLost);

@@ -14,7 +14,7 @@ use fencepost::{
 };
 use http::StatusCode;
 use serde::{Deserialize, Serialize, Serializer, ser};
-use serde_json::Value;
+use serde_json::value::RawValue;
 use utoipa::{
     PartialSchema, ToSchema,
     openapi::{ObjectBuilder, RefOr, Schema},
@@ -42,8 +42,10 @@ pub(crate) struct Begin {
     wait: Option<Span>,
     /// How long the result is kept: 10 ms to 365 days. The default is 24h.
     keep_for: Option<Span>,
-    /// What the key belongs to, for instance the order's text. Later requests with another payload are refused.
-    payload: Option<String>,
+    /// What the key belongs to, for instance the order: any JSON but null. Later requests with another payload are
+    /// refused. The order of an object's keys doesn't matter.
+    #[schema(value_type = Option<Value>)]
+    payload: Option<Box<RawValue>>,
     /// Forget the result that is kept, and do the work again.
     again: Option<bool>,
     /// Who does the work, for people who look at the locks. The default is the client's address.
@@ -54,7 +56,8 @@ pub(crate) struct Begin {
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct Done {
     /// Its result.
-    result: Value,
+    #[schema(value_type = Value)]
+    result: Box<RawValue>,
     /// When the work ended, in milliseconds since 1970.
     at_unix_ms: u64,
 }
@@ -85,10 +88,9 @@ pub(crate) struct Keep {
     #[serde(deserialize_with = "input::owner")]
     #[schema(value_type = String, pattern = "^[0-9a-fA-F]{40}$")]
     owner: Owner,
-    /// Any JSON. Later clients get it. Numbers keep the precision of 64-bit integers and doubles, so send others as
-    /// strings.
-    #[serde(default)]
-    result: Value,
+    /// Any JSON. Later clients get exactly this text.
+    #[schema(value_type = Value, required = false)]
+    result: Option<Box<RawValue>>,
     /// The work is done, but you cannot send its result. Later clients get the problem `not-kept`.
     without_result: Option<bool>,
 }
@@ -137,10 +139,10 @@ pub(crate) async fn begin(
     let once = app.locks.once(key.as_str()).ttl(ttl).wait(wait);
     let labels = labels.into_iter().chain(labels::detached(&**app.locks.store(), ttl));
     let once = labels.fold(once, |once, (label, value)| once.label(label, value));
-    let once = begin.payload.iter().fold(once, Once::fingerprint);
+    let once = once.fingerprint_json(&begin.payload).map_err(|error| Problem::field("payload", error.to_string()))?;
     let once = keep_for.into_iter().fold(once, Once::keep_for);
     let once = if again { once.again() } else { once };
-    match app.stopping.unless_begun(once.begin::<Value>()).await? {
+    match app.stopping.unless_begun(once.begin::<Box<RawValue>>()).await? {
         once::Begun::Repeated(kept) => {
             Ok(Json(Done { result: kept.value, at_unix_ms: kept.at_unix_ms }).into_response())
         }
@@ -186,7 +188,7 @@ pub(crate) async fn keep(
 
 async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusCode, Problem> {
     let Keep { owner, result, without_result } = keep;
-    if without_result == Some(true) && !result.is_null() {
+    if without_result == Some(true) && result.is_some() {
         return Err(Problem::field("without_result", "leave out `result`"));
     }
 
@@ -242,7 +244,7 @@ impl App {
     async fn not_kept(&self, key: &LockName, why: NotKept) -> Result<Problem, Error> {
         let kind = match &why {
             NotKept::Unfit(_) => problem::TOO_LARGE,
-            NotKept::AnotherWas => match self.locks.once(key.as_str()).kept::<Value>().await? {
+            NotKept::AnotherWas => match self.locks.once(key.as_str()).kept::<Box<RawValue>>().await? {
                 Some(Err(refusal)) => return Ok(refused(key, &refusal)),
                 _ => {
                     let message = "another result is stored and stays; it comes from an earlier `keep`, or from a client \

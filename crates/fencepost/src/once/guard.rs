@@ -35,8 +35,7 @@ impl<P: Purpose> OnceGuard<P> {
     /// call would otherwise repeat finished work. If the store is unreachable, the client keeps trying for as long as
     /// the lease lasts, but at least 10 s and at most a minute.
     ///
-    /// Make sure that the value survives a round trip through JSON. Later calls fail on one that doesn't, such as
-    /// `f64::NAN`.
+    /// A value that JSON cannot hold, such as `f64::NAN`, is not stored, but the work still counts as done.
     ///
     /// # Errors
     /// The [`NotKept`] error tells you what later calls will find.
@@ -53,12 +52,12 @@ impl<P: Purpose> OnceGuard<P> {
         self.store(json::encode(value)).await
     }
 
-    pub(super) async fn keep_json(self, json: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+    pub(super) async fn keep_json(self, json: serde_json::Result<json::Json>) -> Result<(), NotKept> {
         self.store(json).await.0
     }
 
     /// Runs `store_and_release` in the caller's task, and lets it finish in the background if the caller is dropped.
-    async fn store(self, json: serde_json::Result<serde_json::Value>) -> Stored {
+    async fn store(self, json: serde_json::Result<json::Json>) -> Stored {
         let cleaner = self.result_cell.cell.raw.client.cleaner.clone();
         let mut storing = FinishOnDrop { cleaner, unfinished: None };
         let stored = storing.unfinished.insert(boxed(self.store_and_release(json))).await;
@@ -66,7 +65,7 @@ impl<P: Purpose> OnceGuard<P> {
         stored
     }
 
-    async fn store_and_release(mut self, json: serde_json::Result<serde_json::Value>) -> Stored {
+    async fn store_and_release(mut self, json: serde_json::Result<json::Json>) -> Stored {
         // Nobody repeats the work while the lease lasts, so the write is worth retrying for that long.
         let lasts = self.lease.remaining().unwrap_or(MAX_OUTAGE).min(MAX_OUTAGE);
         self.result_cell.cell.raw.outage_limit = self.result_cell.cell.raw.outage_limit.max(lasts);

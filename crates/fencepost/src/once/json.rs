@@ -1,57 +1,50 @@
-//! Converts a result to JSON. The work is done by then, so each failure must be an error, which the client can record.
+//! Converts a result to the JSON text that the store keeps. The work is done by then, so each failure must be an error,
+//! which the client can record.
+//!
+//! # Design
+//!
+//! **The text is stored as it is,** so that numbers keep their digits and objects the order of their keys, whichever
+//! language reads them. Rejected: `serde_json::Value`, which rounds to 64 bits, and its feature `arbitrary_precision`,
+//! which would change how the user's own program parses numbers.
 
-use std::{
-    io::{self, Write},
-    panic::{AssertUnwindSafe, catch_unwind},
-};
+mod canonical;
+mod check;
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Serialize, de::DeserializeOwned, ser::Error as _};
-use serde_json::{Error, Serializer, Value, ser::Formatter};
+use serde_json::{
+    Error, Value,
+    value::{RawValue, to_raw_value},
+};
 
-/// `serde_json` reads no more levels than these.
-const MAX_DEPTH: usize = 128;
+pub(super) use canonical::is_same;
 
-pub(super) fn encode<T: Serialize>(value: &T) -> Result<Value, Error> {
+pub(super) type Json = Box<RawValue>;
+
+pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Json, Error> {
     catch_panic(|| {
-        // `to_value` has no limit, so a long chain or a cycle would overflow the stack, and end the process.
-        value.serialize(&mut Serializer::with_formatter(io::sink(), DepthLimit::default()))?;
-        serde_json::to_value(value)
+        check::count_hidden_somes(value)?;
+        let json = to_raw_value(value)?;
+        // Text can hold what many parsers refuse, such as `1e999` or half a surrogate pair. The brackets stand for the
+        // two levels that the record adds.
+        serde_json::from_str::<Value>(&format!("[[{json}]]"))?;
+        Ok(json)
     })
 }
 
-/// Also checks that later calls can read the value. For instance, JSON has `null` for a number that is not finite.
-pub(super) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<Value, Error> {
+/// Also checks that later calls can read the value, and don't get `None` where it has a `Some`.
+pub(super) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<Json, Error> {
     let json = encode(value)?;
-    catch_panic(|| T::deserialize(&json).map(drop))?;
-    Ok(json)
+    catch_panic(|| {
+        let replayed: T = serde_json::from_str(json.get())?;
+        if check::count_hidden_somes(&replayed)? < check::count_hidden_somes(value)? {
+            return Err(Error::custom("it has a `Some` that is written as null, and would come back as `None`"));
+        }
+        Ok(json)
+    })
 }
 
 fn catch_panic<T>(convert: impl FnOnce() -> Result<T, Error>) -> Result<T, Error> {
     catch_unwind(AssertUnwindSafe(convert)).unwrap_or_else(|_| Err(Error::custom("the conversion has panicked")))
-}
-
-/// Fails at more than [`MAX_DEPTH`] levels.
-#[derive(Default)]
-struct DepthLimit {
-    depth: usize,
-}
-
-impl Formatter for DepthLimit {
-    fn begin_array<W: ?Sized + Write>(&mut self, _: &mut W) -> io::Result<()> {
-        self.depth += 1;
-        if self.depth > MAX_DEPTH { Err(io::Error::other("it is nested too deeply")) } else { Ok(()) }
-    }
-
-    fn end_array<W: ?Sized + Write>(&mut self, _: &mut W) -> io::Result<()> {
-        self.depth -= 1;
-        Ok(())
-    }
-
-    fn begin_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.begin_array(writer)
-    }
-
-    fn end_object<W: ?Sized + Write>(&mut self, writer: &mut W) -> io::Result<()> {
-        self.end_array(writer)
-    }
 }

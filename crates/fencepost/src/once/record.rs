@@ -13,7 +13,10 @@ use fencepost_core::{
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal};
+use super::{
+    DEFAULT_RETENTION, KEEP_FOR, Kept, NotKept, Once, PAYLOAD, Refusal,
+    json::{self, Json},
+};
 use crate::{
     cell::{Cell, MAX_CELL_BYTES, Versioned},
     client::{Client, cleaner::release_with_retries},
@@ -50,7 +53,7 @@ pub(super) struct Record {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Outcome {
-    Result(serde_json::Value),
+    Result(Json),
     NotKept,
 }
 
@@ -62,9 +65,9 @@ impl Record {
 
     /// The outcome for a client that brings its result, but finds this record. If the record is what `value` would have
     /// led to, it counts as written by an earlier call of the same client, and otherwise as another client's.
-    fn compare(&self, value: &serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+    fn compare(&self, value: &serde_json::Result<Json>) -> Result<(), NotKept> {
         match (&self.outcome, value) {
-            (Outcome::Result(kept), Ok(value)) if kept == value => Ok(()),
+            (Outcome::Result(kept), Ok(value)) if json::is_same(kept, value) => Ok(()),
             (Outcome::NotKept, value) if !value.as_ref().is_ok_and(|value| self.has_room_for(value)) => {
                 let message = "the result is too long for a cell, or cannot be written as JSON";
                 Err(NotKept::Unfit(Error::new(ErrorKind::InvalidInput, Operation::Update, message).not_applied()))
@@ -73,7 +76,7 @@ impl Record {
         }
     }
 
-    fn has_room_for(&self, value: &serde_json::Value) -> bool {
+    fn has_room_for(&self, value: &Json) -> bool {
         let record = Self { outcome: Outcome::Result(value.clone()), ..self.clone() };
         serde_json::to_vec(&record).is_ok_and(|json| json.len() <= MAX_CELL_BYTES)
     }
@@ -86,7 +89,7 @@ impl Record {
         match outcome {
             Outcome::NotKept => Ok(Err(Refusal::ResultNotKept { by, at_unix_ms })),
             Outcome::Result(value) => {
-                let value = serde_json::from_value(value).map_err(|source| {
+                let value = serde_json::from_str(value.get()).map_err(|source| {
                     let message =
                         format!("the stored result for {:?} has a different type than this program expects", call.key);
                     Error::new(ErrorKind::Corrupt, Operation::Update, message).not_applied().caused_by(source)
@@ -103,7 +106,7 @@ pub(super) async fn keep_detached(
     client: &Client,
     holding: &Holding,
     cell: Cell<Record>,
-    value: serde_json::Result<serde_json::Value>,
+    value: serde_json::Result<Json>,
 ) -> Result<Result<(), NotKept>, Error> {
     let lock = holding.name();
     let owner = Some(holding.owner);
@@ -148,7 +151,7 @@ pub(super) async fn keep_detached(
 }
 
 impl ResultCell {
-    pub(super) async fn keep(&self, value: serde_json::Result<serde_json::Value>) -> Result<(), NotKept> {
+    pub(super) async fn keep(&self, value: serde_json::Result<Json>) -> Result<(), NotKept> {
         let value = match value {
             Ok(value) => value,
             Err(source) => {
@@ -162,7 +165,7 @@ impl ResultCell {
             Ok(true) => Ok(()),
             Ok(false) => Err(NotKept::AnotherWas),
             Err(error) if error.kind() == ErrorKind::InvalidInput => self.keep_without_result(error).await,
-            Err(error) if value.to_string().len() > SHORT_RESULT_BYTES => self.keep_long(value, error).await,
+            Err(error) if value.get().len() > SHORT_RESULT_BYTES => self.keep_long(value, error).await,
             Err(error) => Err(NotKept::Unknown(error)),
         }
     }
@@ -181,7 +184,7 @@ impl ResultCell {
     /// A server or a proxy can have a lower limit than a cell, and some just hang up, which looks like an outage.
     /// Giving up the result is final, so the client does that only if the write also fails right after a short one has
     /// succeeded.
-    async fn keep_long(&self, value: serde_json::Value, error: Error) -> Result<(), NotKept> {
+    async fn keep_long(&self, value: Json, error: Error) -> Result<(), NotKept> {
         if self.write_probe().await.is_err() {
             return Err(NotKept::Unknown(error));
         }

@@ -137,15 +137,35 @@ async fn a_request_whose_labels_the_store_left_out_is_still_the_same_request() {
     assert!(matches!(again, Begun::Refused(Refusal::InProgress(_))), "{again:?}");
 }
 
-/// In JSON it is `null`, which no repetition could read as a number.
+/// In JSON, all of these are `null`.
 #[tokio::test]
-async fn a_result_that_cannot_be_read_again_is_not_kept() {
+async fn a_result_that_would_come_back_as_another_value_is_not_kept() {
     let locks = open("once-unreadable").await;
-    let run = async || locks.once("ratio").run(async { Ok::<_, Infallible>(f64::NAN) }).await.unwrap();
-    let first = run().await;
-    let second = run().await;
-    assert!(matches!(first, Ran::NotKept { why: NotKept::Unfit(_), .. }), "{first:?}");
-    assert!(matches!(second, Ran::Refused(_)), "{second:?}");
+    let results =
+        [(f64::NAN, None, None), (0.0, Some(f32::NAN), None), (0.0, Some(f32::INFINITY), None), (0.0, None, Some(()))];
+    for (key, result) in results.into_iter().enumerate() {
+        let run = async || locks.once(key.to_string()).run(async { Ok::<_, Infallible>(result) }).await.unwrap();
+        assert_matches!(run().await, Ran::NotKept { why: NotKept::Unfit(_), .. });
+        assert_matches!(run().await, Ran::Refused(Refusal::ResultNotKept { .. }));
+    }
+
+    let Begun::<_, f64>::Ours(guard) = locks.once("guarded").begin().await.unwrap() else { panic!("the key is new") };
+    assert_matches!(guard.keep(&f64::NAN).await, Err(NotKept::Unfit(_)));
+}
+
+/// The digests are part of the stored format. The first is also that of the bytes `12 EUR`.
+#[tokio::test]
+async fn the_digest_of_a_payload_never_changes() {
+    let locks = open("once-digests").await;
+    let payloads = [serde_json::json!("12 EUR"), serde_json::json!({"é\n": [12.5, null, -100], "a": true})];
+    for (payload, digest) in
+        payloads.iter().zip(["798460de811d8f8b3c65d56325603bb3", "5835701ad720aa25fb6a167b77deaa11"])
+    {
+        let begun = locks.once("a").fingerprint_json(payload).unwrap().begin::<()>().await.unwrap();
+        let Begun::Ours(guard) = begun else { panic!("the key is free") };
+        assert_eq!(locks.store().inspect(None).await.unwrap()[0].holders[0].claimant.label("payload"), Some(digest));
+        guard.leave().await;
+    }
 }
 
 #[tokio::test]

@@ -86,12 +86,50 @@ fn work_that_is_done_without_a_result_is_not_done_again() {
 #[test]
 fn a_result_that_nobody_could_read_again_is_not_kept() {
     let world = World::new();
-    for (levels, kept, later) in [(125, 204, 200), (126, 413, 410)] {
-        let begin = || world.post(&format!("/v1/once/{levels}/begin"), "");
-        let owner = begin().json()["owner"].clone();
-        let result = format!(r#"{{"owner": {owner}, "result": {}{}}}"#, "[".repeat(levels), "]".repeat(levels));
-        assert_eq!(world.post(&format!("/v1/once/{levels}/keep"), &result).status, kept, "{levels}");
-        assert_eq!(begin().status, later, "{levels}");
+    let nested = |levels| "[".repeat(levels) + &"]".repeat(levels);
+    let unfit = [nested(126), nested(100_000), "1e999".into(), r#""\ud800""#.into()].map(|result| (result, 413, 410));
+    for (key, (result, kept, later)) in unfit.into_iter().chain([(nested(125), 204, 200)]).enumerate() {
+        let begin = || world.post(&format!("/v1/once/{key}/begin"), "");
+        let result = format!(r#"{{"owner": {}, "result": {result}}}"#, begin().json()["owner"]);
+        assert_eq!(world.post(&format!("/v1/once/{key}/keep"), &result).status, kept, "{key}");
+        assert_eq!(begin().status, later, "{key}");
+    }
+}
+
+#[test]
+fn a_result_keeps_its_digits_and_the_order_of_its_keys() {
+    let world = World::new();
+    let owner = world.post("/v1/once/a/begin", "").json()["owner"].clone();
+    let keep = |result| world.post("/v1/once/a/keep", &format!(r#"{{"owner": {owner}, "result": {result}}}"#)).status;
+    let result = r#"{"z":12.50,"a":[123456789012345678901,1.234567890123456789]}"#;
+    assert_eq!(keep(result), 204);
+    let replayed = world.post("/v1/once/a/begin", "").body;
+    assert!(replayed.contains(result), "{replayed}");
+
+    assert_eq!(keep(r#"{"a": [123456789012345678901, 1.234567890123456789], "z": 12.5}"#), 204, "it is the same");
+    assert_eq!(keep(r#"{"z":12.50,"a":[123456789012345678902,1.234567890123456789]}"#), 409);
+}
+
+#[test]
+fn a_payload_is_compared_as_a_value() {
+    let world = World::new();
+    let (same, other) = (409, 422);
+    let cases = [
+        (r#"{"a":[1,null],"b":{"é":true,"c":""}}"#, r#"{ "b": {"c": "", "\u00e9": true}, "a": [1.0, null] }"#, same),
+        ("[12.50,100,0,0.001]", "[1.25E1,1e+2,-0.0,1e-03]", same),
+        (r#""é""#, r#""\u00e9""#, same),
+        ("1", "null", same),
+        ("123456789012345678901", "123456789012345678902", other),
+        ("10", "1", other),
+        ("-1", "1", other),
+        ("[1,2]", "[2,1]", other),
+        (r#"{"a":null}"#, "{}", other),
+        ("true", r#""true""#, other),
+        ("1", "1e999", 400),
+    ];
+    for (key, (first, second, status)) in cases.into_iter().enumerate() {
+        let begin = |payload| world.post(&format!("/v1/once/{key}/begin"), &format!(r#"{{"payload": {payload}}}"#));
+        assert_eq!((begin(first).status, begin(second).status), (201, status), "{first} and {second}");
     }
 }
 

@@ -10,8 +10,8 @@ from conftest import python
 
 import fencepost
 
-NAME = "postgres://app:tulip77@db/shop"
-SHOWN = "postgres://app:***@db/shop"
+NAME = "postgres://db/shop?password=tulip77"
+SHOWN = "postgres://db/shop?password=***"
 
 
 def assert_masked(*texts: object) -> None:
@@ -67,6 +67,13 @@ def test_the_user_is_told_that_the_name_is_stored_and_no_metric_shows_it() -> No
     """)
     assert_masked(ended.stdout, ended.stderr)
     assert [line for line in ended.stderr.splitlines() if line.startswith("WARNING") and "password" in line]
+
+
+def test_a_key_with_a_login_is_refused_as_the_callers_fault() -> None:
+    with pytest.raises(fencepost.Invalid, match="contains a password") as refused:
+        fencepost.open("memory:refused").once("postgres://app:tulip77@db", pytest.fail)
+    assert refused.value.http_status == 400
+    assert "tulip77" not in str(refused.value)
 
 
 def test_an_error_keeps_a_text_that_is_not_unicode() -> None:

@@ -149,7 +149,9 @@ impl Problem {
 
 impl From<Error> for Problem {
     fn from(error: Error) -> Self {
-        Self::new(Self::kind_of(&error), error.to_string())
+        let has_password = error.lock().is_some_and(|name| name.refuse_password().is_err());
+        let is_about_name = has_password && error.kind() == ErrorKind::InvalidInput;
+        Self { field: is_about_name.then(|| "name".to_owned()), ..Self::new(Self::kind_of(&error), error.to_string()) }
     }
 }
 

@@ -1,10 +1,23 @@
-//! A password in a lock's name or label is stored, but never shown to people.
+//! A login in a lock's name is refused. Other secrets in names and labels are stored, but never shown to people.
 
 use crate::{serve::Service, world::World};
 
 const PASSWORD: &str = "tulip77";
-const NAME: &str = "postgres://app:tulip77@db/shop";
+const NAME: &str = "postgres://db/shop?password=tulip77";
 const LABEL: &str = "source=https://api.example/export?token=tulip77";
+
+#[test]
+fn a_login_in_a_name_is_refused_before_anything_is_stored() {
+    let world = World::new();
+    let name = "postgres://app:tulip77@db/shop";
+    for call in ["run", "run --record", "run --once-per 1h", "run --schedule @daily", "once", "elect"] {
+        let arguments: Vec<_> = call.split(' ').chain([name, "--", "echo", "ran"]).collect();
+        let refused = world.finish(&arguments).with_code(64);
+        assert!(refused.stderr.contains("leave it out of the name") && refused.stdout.is_empty(), "{}", refused.stderr);
+        assert!(!refused.stderr.contains(PASSWORD), "{}", refused.stderr);
+    }
+    assert!(!world.finish(&["jobs", "--json"]).stdout.contains(PASSWORD));
+}
 
 #[test]
 fn messages_listings_and_logs_mask_a_password() {
@@ -13,10 +26,10 @@ fn messages_listings_and_logs_mask_a_password() {
     assert!(first.stderr.contains("contains a password, and is stored"), "{}", first.stderr);
     let _holder = world.hold(&["--label", LABEL], NAME);
     let change = world.start(&["watch", NAME]).line();
-    assert!(change.contains("app:***@db") && !change.contains(PASSWORD), "{change}");
+    assert!(change.contains("password=***") && !change.contains(PASSWORD), "{change}");
 
     for subcommand in ["who", "break"] {
-        let copied = world.finish(&[subcommand, "postgres://app:***@db/shop"]);
+        let copied = world.finish(&[subcommand, "postgres://db/shop?password=***"]);
         assert!(copied.stderr.contains("`fencepost ls --json` shows the exact names"), "{}", copied.stderr);
     }
 
@@ -34,7 +47,10 @@ fn messages_listings_and_logs_mask_a_password() {
     ] {
         let finished = world.finish(arguments);
         let shown = finished.stdout + &finished.stderr;
-        assert!(shown.contains("postgres://app:***@db/shop") && !shown.contains(PASSWORD), "{arguments:?}: {shown}");
+        assert!(
+            shown.contains("postgres://db/shop?password=***") && !shown.contains(PASSWORD),
+            "{arguments:?}: {shown}"
+        );
     }
 }
 
@@ -65,10 +81,10 @@ fn the_metrics_and_problems_of_the_service_mask_a_password() {
     let _holder = world.hold(&[], NAME);
     let service = Service::start(world, &[]);
 
-    let name = NAME.replace('/', "%2F");
+    let name = NAME.replace('/', "%2F").replace('?', "%3F");
     for (method, path) in [("GET", "metrics".to_owned()), ("POST", format!("v1/locks/{name}/take"))] {
         let request = format!("curl -s --noproxy '*' -X {method} http://{}/{path}", service.address);
         let shown = service.world.shell(&request).stdout;
-        assert!(shown.contains("postgres://app:***@db/shop") && !shown.contains(PASSWORD), "{path}: {shown}");
+        assert!(shown.contains("postgres://db/shop?password=***") && !shown.contains(PASSWORD), "{path}: {shown}");
     }
 }

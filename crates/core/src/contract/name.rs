@@ -88,6 +88,18 @@ impl LockName {
     pub fn masked(&self) -> Cow<'_, str> {
         masked(&self.0)
     }
+
+    /// Fails if the name has a URL with `user:password@`. [`new`](Self::new) accepts such a name, so that a lock which
+    /// is already stored can still be listed and broken.
+    #[doc(hidden)]
+    pub fn refuse_password(&self) -> Result<(), Error> {
+        if !matches!(self.masked(), Cow::Owned(shown) if shown.contains(":***@")) {
+            return Ok(());
+        }
+        let message = "the name contains a password, which anyone who can list the locks would see; leave it out of the \
+                       name, as in postgres://app@db/shop";
+        Err(Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied().on_lock(self))
+    }
 }
 
 /// A prefix for everything that one application keeps in a store, so that several can share a server.

@@ -1,8 +1,14 @@
-//! Warns, once for each client, of a password in a lock's name or label. Messages mask it, but the store keeps it.
+//! Keeps passwords out of the store, where everybody who can list the locks would see them.
+//!
+//! # Design
+//!
+//! **Only `user:password@` in a name is refused.** A label, or an option such as `?token=`, gets a warning once for each
+//! client, because crawled URLs have such options too. Rejected: storing a digest of the name, which would be another
+//! lock than the one that older clients take.
 
 use std::{borrow::Cow, sync::OnceLock};
 
-use fencepost_core::{claim::Claim, secret::masked};
+use fencepost_core::{claim::Claim, error::Error, secret::masked};
 
 #[derive(Debug, Default)]
 pub(crate) struct StoredPasswords {
@@ -10,7 +16,9 @@ pub(crate) struct StoredPasswords {
 }
 
 impl StoredPasswords {
-    pub(crate) fn check(&self, claim: &Claim) {
+    pub(crate) fn check(&self, claim: &Claim) -> Result<(), Error> {
+        claim.holding.wants().iter().try_for_each(|want| want.name.refuse_password())?;
+
         let names = claim.holding.wants().iter().map(|want| ("name", want.name.as_str()));
         let labels = claim.claimant.own_labels().map(|(_, value)| ("label", value.as_str()));
 
@@ -24,5 +32,6 @@ impl StoredPasswords {
                 );
             }
         }
+        Ok(())
     }
 }

@@ -110,6 +110,7 @@ impl OncePer {
     pub(crate) fn new(client: Arc<Client>, name: &str, period: Duration) -> Result<Self, Error> {
         let period = Ttl::called("period", period)?.get();
         let name = LockName::new(name)?;
+        name.refuse_password()?;
         let cell = Cell::new(client.clone(), "period", &name)?.expiring(period)?;
         let remembered = (period * REMEMBERED_PERIODS).min(MAX_REMEMBERED);
         let last_turn = Cell::new(client.clone(), "last-turn", &name)?.expiring(remembered)?;

@@ -53,7 +53,7 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
         claimant: client.claimant_with(options.labels),
     };
     client.ignored.check_claim(client.store.capabilities(), &claim, options.upkeep);
-    client.stored_passwords.check(&claim);
+    client.stored_passwords.check(&claim)?;
     client.watchdog.check_runtime();
 
     let acquire = Acquire::new(client, claim, options.upkeep);

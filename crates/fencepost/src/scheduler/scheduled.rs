@@ -78,6 +78,7 @@ pub struct Scheduled<P> {
 impl<P: Purpose> Scheduled<P> {
     pub(crate) fn new(client: Arc<Client>, name: &str, schedule: Schedule) -> Result<Self, Error> {
         let name = LockName::new(name)?;
+        name.refuse_password()?;
         let tick_log = TickLog::cell(&client, &name)?;
         let settings = Settings {
             client,

@@ -2,6 +2,11 @@
 
 use std::process::Command;
 
+use fencepost::{
+    LockName, Ttl,
+    claim::{Claim, Claimant, Holding, Patience},
+    lock::Owner,
+};
 use serde_json::Value;
 
 use crate::{
@@ -34,11 +39,15 @@ fn links_lead_through_the_locks_that_a_token_sees() {
 }
 
 #[test]
-fn a_text_with_a_password_stays_exact_and_has_a_masked_copy() {
+fn a_stored_password_stays_exact_has_a_masked_copy_and_can_be_broken() {
     let world = World::on("memory:masked");
     let (exact, masked) = ("pg://app:tulip77@db", "pg://app:***@db");
-    let secret = world.locks.lock(exact).label("source", exact).label("team", "shop");
-    let _held = (hold(&world, "a"), world.runtime.block_on(secret.attempt()).unwrap());
+    let _held = hold(&world, "a");
+    let labels = [("source", exact), ("team", "shop")].map(|(key, value)| (key.into(), value.into())).into();
+    let holding = Holding::exclusive(LockName::new(exact).unwrap(), Owner::random().unwrap());
+    let by_an_older_client =
+        Claim { holding, ttl: Ttl::DEFAULT, claimant: Claimant { labels, ..Claimant::here() }.into() };
+    world.runtime.block_on(world.locks.store().claim(&by_an_older_client, Patience::Once)).unwrap();
 
     let list = world.get("/v1/locks").json();
     assert!(!list[0].to_string().contains("masked"), "{list}");
@@ -46,6 +55,20 @@ fn a_text_with_a_password_stays_exact_and_has_a_masked_copy() {
     let holder = &list[1]["holders"][0];
     assert_eq!(holder["labels"]["source"], exact);
     assert_eq!(holder["masked_labels"], serde_json::json!({"source": masked, "team": "shop"}));
+
+    assert_eq!(world.post(&format!("/v1/locks/-/break?name={exact}"), "{}").status, 200);
+    assert_eq!(names(&world.get("/v1/locks").json()), ["a"]);
+    for (kind, operation, body) in [
+        ("locks", "take", ""),
+        ("locks", "hold", ""),
+        ("elections", "campaign", ""),
+        ("once", "begin", ""),
+        ("jobs", "next", r#"{"schedule": "@daily"}"#),
+    ] {
+        let refused = world.post(&format!("/v1/{kind}/-/{operation}?name={exact}"), body);
+        assert!(refused.body.contains("contains a password") && !refused.body.contains("tulip77"), "{refused:?}");
+        assert_eq!(refused.problem()["field"], "name");
+    }
 }
 
 #[test]

@@ -301,8 +301,8 @@ def passwords(page):
     """No password of a URL is shown, and Break still sends the real name. The rules have their own tests."""
     page.open(EVERYBODY)
     texts = {
-        "postgres://app:tulip77@db:5432/shop": "postgres://app:***@db:5432/shop",
-        "x/pg%3A%2F%2Fu%3Atulip77%40h": "x/pg://u:***@h",
+        "redis://tulip77@db:6379/1": "redis://***@db:6379/1",
+        "x/redis%3A%2F%2Ftulip77%40h": "x/redis://***@h",
         "docker://alpine:3.19@sha256:ab": "docker://alpine:3.19@sha256:ab",
     }
     for text, shown in texts.items():

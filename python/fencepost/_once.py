@@ -10,9 +10,8 @@ import asyncio
 import builtins
 import contextlib
 import inspect
-import json
 import sys
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from fencepost import _native, _shielded
@@ -20,7 +19,7 @@ from fencepost._callers import current_caller
 from fencepost._calls import run, run_async
 from fencepost._leases import logger
 from fencepost._options import Span
-from fencepost._values import Codec, encode
+from fencepost._values import Codec, decode, encode
 from fencepost._warnings import warn
 from fencepost.errors import Busy, Error, Invalid, Lost, NoResult, Unavailable, _with_status
 
@@ -32,11 +31,11 @@ _KEY_IS_FREE = "the key is free, and a retry repeats all that the work has done"
 class Once:
     """One call of `once`."""
 
-    def __init__(self, client: _native.Client, key: str, payload: bytes | str | None, codec: Codec[Any] | None) -> None:
+    def __init__(self, client: _native.Client, key: str, payload: object, codec: Codec[Any] | None) -> None:
         self._client = client
         self._key = key
         self._codec = codec
-        self.payload = _as_bytes(payload)
+        self.payload = _bytes_or_json(payload)
 
     def warn_of_deadlock(self, wait: Span | None) -> None:
         """Warn if this call would wait without a limit for the work that has made it."""
@@ -118,7 +117,7 @@ class Once:
 
     def decode(self, text: str) -> Any:
         """Return the result that the store has kept."""
-        return self._codec[1](json.loads(text)) if self._codec else json.loads(text)
+        return self._codec[1](decode(text)) if self._codec else decode(text)
 
     @contextlib.contextmanager
     def _working(self) -> Iterator[None]:
@@ -177,7 +176,9 @@ def _http_status(error: Error, key: str) -> int | None:
     if isinstance(error, Invalid) and error.key_reused:
         return 422
     if isinstance(error, Invalid):  # a wrong option or URL is the program's fault, and not its client's
-        return None if _native.is_lock_name(key) and _native.is_lock_name(f"once/{key}") else 400
+        is_valid = _native.is_lock_name(key) and _native.is_lock_name(f"once/{key}")
+        has_password = error.lock is not None and _native.masked(key) != key
+        return None if is_valid and not has_password else 400
     return 503 if isinstance(error, (Lost, Unavailable)) or error._is_of_closed_client else None
 
 
@@ -201,13 +202,5 @@ def _without_generator(result: object) -> object:
     raise Invalid(f"the work is a generator, which has not run; {_KEY_IS_FREE}; return a list instead")
 
 
-def _as_bytes(payload: Any) -> bytes | None:
-    if payload is None or isinstance(payload, bytes):
-        return payload
-    if isinstance(payload, str):
-        return payload.encode()
-    if hasattr(payload, "__getitem__") and not isinstance(payload, Mapping):
-        with contextlib.suppress(TypeError, ValueError):
-            return bytes(iter(payload))  # such as a `bytearray`
-    kind = type(payload).__name__
-    raise TypeError(f"`payload` must be bytes or a string, not {kind}; pass `json.dumps(payload, sort_keys=True)`")
+def _bytes_or_json(payload: object) -> bytes | str:
+    return bytes(payload) if isinstance(payload, (bytes, bytearray, memoryview)) else encode(payload)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Mapping
+from decimal import Decimal
 from typing import Any, TypedDict, TypeVar, Union
 
 from fencepost._options import Span
@@ -21,7 +22,7 @@ Codec = tuple[Callable[[Result], object], Callable[[Any], Result]]
 class OnceOptions(TypedDict, total=False):
     """The options of `once` that do not change the type of its result."""
 
-    payload: bytes | str | None
+    payload: object
     keep_for: Span | None
     again: bool
     ttl: Span | None
@@ -37,17 +38,22 @@ class AioOnceOptions(OnceOptions, total=False):
 
 
 def encode(value: object) -> str:
-    """Return a value as JSON. Raise `Invalid` if JSON or the store cannot keep it exactly."""
+    """Return a value as compact JSON. Raise `Invalid` if it has none."""
     try:
-        text = json.dumps(value, allow_nan=False)
-        json.loads(text, parse_int=_whole_number)
+        text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+        text.encode()  # fails for half a surrogate pair
     except (TypeError, ValueError) as problem:
         raise Invalid(f"the value cannot be stored as JSON: {problem}") from None
     return text
 
 
+def decode(text: str) -> Any:
+    """Parse a result of `once`. A number from another language that a float would round becomes a Decimal."""
+    return json.loads(text, parse_float=_exact_number)
+
+
 def encode_for_cell(value: object) -> str:
-    """Like `encode`, but refuse keys that JSON turns into strings: the next update would not find them."""
+    """Like `encode`, but refuse what the next update would not find: large numbers, and keys that become strings."""
     text, parts = encode(value), [value]
     while parts:
         part = parts.pop()
@@ -57,11 +63,12 @@ def encode_for_cell(value: object) -> str:
             parts.extend(part.values())
         elif isinstance(part, (list, tuple)):
             parts.extend(part)
+        elif isinstance(part, int) and not -(2**63) <= part < 2**64:
+            raise Invalid(f"{part} needs more than 64 bits; store it as a string")
     return text
 
 
-def _whole_number(digits: str) -> int:
-    number = int(digits)
-    if not -(2**63) <= number < 2**64:
-        raise ValueError(f"{number} needs more than 64 bits; store it as a string")
-    return number
+def _exact_number(digits: str) -> float | Decimal:
+    number, exact = float(digits), Decimal(digits)
+    # Some languages write a float with 17 digits, and not with as few as they can.
+    return number if exact in (Decimal(repr(number)), Decimal(f"{number:.17g}")) else exact

@@ -292,7 +292,7 @@ class Locks(Jobs[Lock]):
         work: Callable[[], Awaitable[object]],
         *,
         codec: Codec[Any] | None = None,
-        payload: bytes | str | None = None,
+        payload: object = None,
         keep_for: Span | None = None,
         again: bool = False,
         shield: bool = False,

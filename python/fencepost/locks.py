@@ -264,7 +264,7 @@ class Locks(Jobs[Lock]):
         work: Callable[[], object],
         *,
         codec: Codec[Any] | None = None,
-        payload: bytes | str | None = None,
+        payload: object = None,
         keep_for: Span | None = None,
         again: bool = False,
         ttl: Span | None = None,

@@ -14,8 +14,8 @@ use fencepost::{
     store::cells::{Expected, Version},
 };
 use pyo3::{IntoPyObjectExt, prelude::*};
-use serde::{Serialize, Serializer};
-use serde_json::Value;
+use serde::{Serialize, Serializer, de::DeserializeOwned};
+use serde_json::{Value, value::RawValue};
 
 use crate::{
     call::Call,
@@ -69,7 +69,7 @@ pub(crate) fn leaders(client: &Client, election: String) -> Leaders {
 pub(crate) fn once(
     client: &Client,
     key: String,
-    payload: Option<Vec<u8>>,
+    payload: Option<Payload>,
     keep_for: Option<Span>,
     again: bool,
     mut options: Options,
@@ -78,39 +78,46 @@ pub(crate) fn once(
     let name = key.clone();
     let begin = async move {
         let locks = store.locks_within(&mut options.wait).await?;
-        let mut once = request(&locks, &key, payload).wait(Wait::Forever); // unless the options limit it
+        let mut once = request(&locks, &key, payload)?.wait(Wait::Forever); // unless the options limit it
         if let Some(Span(span)) = keep_for {
             once = once.keep_for(span);
         }
         if again {
             once = once.again();
         }
-        with_options!(once, options).begin::<Value>().await
+        with_options!(once, options).begin::<Box<RawValue>>().await
     };
 
     Call::translated(begin, move |py, begun| match begun {
         Begun::Ours(guard) => Ok(Py::new(py, Work(Own::new(Mutex::new(Some(guard)))))?.into_any()),
-        Begun::Repeated(kept) => Ok(json(&kept.value).into_pyobject(py)?.into_any().unbind()),
+        Begun::Repeated(kept) => Ok(kept.value.get().into_pyobject(py)?.into_any().unbind()),
         Begun::Refused(refusal) => Err(errors::refused(py, &name, &refusal)),
     })
 }
 
 /// Returns the result that is kept for `key`, or `None`.
 #[pyfunction]
-pub(crate) fn kept(client: &Client, key: String, payload: Option<Vec<u8>>) -> Call {
+pub(crate) fn kept(client: &Client, key: String, payload: Option<Payload>) -> Call {
     let store = client.0.clone();
     let name = key.clone();
-    let read = async move { request(&store.locks().await?, &key, payload).kept::<Value>().await };
+    let read = async move { request(&store.locks().await?, &key, payload)?.kept::<Box<RawValue>>().await };
     Call::translated(read, move |py, kept| {
         let kept = kept.transpose().map_err(|refusal| errors::refused(py, &name, &refusal))?;
-        kept.map(|kept| json(&kept.value)).into_py_any(py)
+        kept.as_ref().map(|kept| kept.value.get()).into_py_any(py)
     })
 }
 
-fn request(locks: &Locks<Efficiency>, key: &str, payload: Option<Vec<u8>>) -> Once<Efficiency> {
+#[derive(FromPyObject)]
+pub(crate) enum Payload {
+    Json(String),
+    Bytes(Vec<u8>),
+}
+
+fn request(locks: &Locks<Efficiency>, key: &str, payload: Option<Payload>) -> Result<Once<Efficiency>, Error> {
     match payload {
-        Some(payload) => locks.once(key).fingerprint(payload),
-        None => locks.once(key),
+        Some(Payload::Json(text)) => locks.once(key).fingerprint_json(&parsed::<Box<RawValue>>(&text)?),
+        Some(Payload::Bytes(bytes)) => Ok(locks.once(key).fingerprint(bytes)),
+        None => Ok(locks.once(key)),
     }
 }
 
@@ -126,7 +133,7 @@ pub(crate) fn once_per(client: &Client, name: String, period: Span) -> Call {
     })
 }
 
-fn parsed(text: &str) -> Result<Value, Error> {
+fn parsed<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
     serde_json::from_str(text).map_err(|error| invalid(format!("the value is not valid JSON: {error}")))
 }
 
@@ -187,7 +194,7 @@ impl Work {
     fn keep(&self, result: Option<String>) -> PyResult<Call> {
         let guard = taken(&self.0)?;
         Ok(Call::new(async move {
-            let kept = match result.and_then(|result| parsed(&result).ok()) {
+            let kept = match result.and_then(|result| RawValue::from_string(result).ok()) {
                 Some(result) => guard.keep(&result).await,
                 None => guard.keep(&Unfit).await,
             };

@@ -13,6 +13,7 @@ import pytest
 from typing_extensions import assert_type
 
 import fencepost
+from fencepost import _values
 
 
 def test_a_leader_is_seen_by_all_who_watch(locks: fencepost.Locks) -> None:
@@ -95,6 +96,17 @@ def test_work_is_done_once_for_each_key(locks: fencepost.Locks) -> None:
         locks.once("", charge)
     assert not empty.value.key_reused
     assert locks.once("payment/8e03", charge, again=True) == {"receipt": 2}
+
+
+@pytest.mark.quick
+def test_once_keeps_digits_and_takes_a_value_as_its_payload(locks: fencepost.Locks) -> None:
+    result = {"z": 2**70 + 1, "a": 0.1, "text": "é" * 100_000}
+    for payload in ({"a": 1, "b": [2]}, {"b": (2.0,), "a": 1}):
+        assert list(locks.once("value", lambda: result, payload=payload).items()) == list(result.items())
+    with pytest.raises(fencepost.Invalid, match="another request"):
+        locks.once("value", dict, payload={"a": 1, "b": [3]})
+    assert [locks.once("text", lambda: 1, payload="é"), locks.once("text", lambda: 2, payload="é".encode())] == [1, 1]
+    assert str(_values.decode("[1.234567890123456789]")[0]) == "1.234567890123456789"
 
 
 def test_failed_work_leaves_its_key_free(redis_locks: fencepost.Locks) -> None:

@@ -11,6 +11,8 @@ import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
 
 /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
 const MAX_WAIT_MS = 600_000;
+/** The shortest wait of a repeated request. With none at all, the service would give its store all the time it needs. */
+const MIN_WAIT_MS = 250;
 /** A request that fails after this time was waiting, and a proxy may have cut it for that. */
 const WAITED_MS = 1000;
 const CANCEL_REQUEST_TIMEOUT_MS = 1000;
@@ -60,7 +62,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
   let wasQueued = false;
   let outage = { failures: 0, pauses: 0 };
 
-  for (let leftMs = waitMs; ; leftMs = remainingMs()) {
+  for (let leftMs = waitMs; ; leftMs = Math.max(remainingMs(), Math.min(waitMs, MIN_WAIT_MS))) {
     const began = performance.now();
     try {
       return await acquisition.accept(await request(acquisition, Math.min(leftMs, MAX_WAIT_MS), signal));
@@ -78,6 +80,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
       const retry = decideRetry(failure, {
         hasTimeout,
         hasTimeLeft: remainingMs() > 0,
+        triesOnce: waitMs === 0,
         isCandidate: operation === "campaign",
         hasUntriedService: outage.failures < endpoint.servicesToTry(error),
         hasConnected: transport.hasConnected,

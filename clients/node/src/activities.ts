@@ -1,6 +1,6 @@
 import { type FencepostError, failure } from "./errors.js";
 
-/** Work that ignores its signal must not block `close`. */
+/** Work that goes on for longer must not block `close`. */
 const CLOSE_TIMEOUT_MS = 10_000;
 
 /** A call that its caller or `close` can stop. */
@@ -11,6 +11,7 @@ export interface Call {
 
 /** What `close` does with a call or a lease. */
 export interface Activity {
+  /** Called when `close` begins. */
   stop(reason: FencepostError): void;
   /** Called if it has not ended when `close` stops waiting. */
   abandon?(): void;
@@ -61,8 +62,9 @@ export class Activities {
       timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
     });
     clearTimeout(timer);
-    for (const activity of this.#open) activity.abandon?.();
-    return this.#open.size === 0;
+    const unfinished = [...this.#open];
+    for (const activity of unfinished) activity.abandon?.();
+    return unfinished.length === 0;
   }
 }
 
@@ -71,7 +73,10 @@ export function closed(): FencepostError {
 }
 
 /** Aborts `target` with each of the signals, until the returned function is called. In Node 20, `AbortSignal.any` leaks. */
-export function forwardAbort(signals: readonly (AbortSignal | undefined)[], target: AbortController): () => void {
+export function forwardAbort(
+  signals: readonly (AbortSignal | undefined)[],
+  target: Pick<AbortController, "abort">,
+): () => void {
   const abort = () => target.abort(signals.find((signal) => signal?.aborted)?.reason);
   if (signals.some((signal) => signal?.aborted)) abort();
   for (const signal of signals) signal?.addEventListener("abort", abort);

@@ -1,10 +1,10 @@
 import { hostname } from "node:os";
 import { type Acquisition, acquire, isLateGrant } from "./acquire.js";
 import { Activities } from "./activities.js";
-import { BusyError, FencepostError, failure, warn, warnOfPassword } from "./errors.js";
+import { BusyError, FencepostError, failure, warn } from "./errors.js";
 import { parseGrant } from "./grant.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
-import type { Jsonified } from "./json.js";
+import { type Jsonified, parseExactly } from "./json.js";
 import { type Leadership, type Lease, RenewedLease, type Run } from "./lease.js";
 import { NestingCheck } from "./nesting.js";
 import type {
@@ -18,7 +18,7 @@ import type {
   ScheduleOptions,
   SeveralOptions,
 } from "./options.js";
-import { toFields, warnUnlessObject } from "./options.js";
+import { optionsOf, settingsOf, toFields } from "./options.js";
 import type { ReleaseOperation } from "./release.js";
 import { repeat } from "./repeat.js";
 import { type Service, serviceAt } from "./service.js";
@@ -68,7 +68,7 @@ export class Fencepost implements AsyncDisposable {
    * @throws UnavailableError if the store is still unreachable after `waitMs`.
    */
   static async open(store: string, options: OpenOptions = {}): Promise<Fencepost> {
-    warnUnlessObject(options);
+    options = settingsOf("Fencepost.open", options, ["namespace", "client", "program", "takeover", "waitMs"]);
     const service = await privateServiceWithin(store, options);
     const locks = new Fencepost("http://localhost", { client: options.client });
     // The URL was only a placeholder. The service is listed twice, so that a request which meets it as it dies fails
@@ -84,10 +84,9 @@ export class Fencepost implements AsyncDisposable {
    * Fencepost.open} instead.
    */
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
-    warnUnlessObject(options);
+    options = settingsOf("new Fencepost", options, ["token", "client", "agent"]);
     this.#transport = new Transport([url].flat().map((each) => serviceAt(each, options)));
     this.#label = options.client ?? `${hostname()} pid ${process.pid}`;
-    warnOfPassword("label", String(this.#label));
   }
 
   /** The same call with default options. */
@@ -113,9 +112,8 @@ export class Fencepost implements AsyncDisposable {
    *
    * @throws BusyError if somebody else still holds the lock after `waitMs`.
    */
-  lock(name: string, options: LockOptions = {}): Promise<Lease> {
-    warnUnlessObject(options);
-    return this.#lock(name, options);
+  async lock(name: string, options?: LockOptions): Promise<Lease> {
+    return await this.#lock(name, optionsOf(options));
   }
 
   /** The same call with default options. */
@@ -133,9 +131,8 @@ export class Fencepost implements AsyncDisposable {
   }
 
   /** Takes several locks as `withSeveral` does, and returns them for `await using` or a later `release()`. */
-  several(names: Iterable<string>, options: SeveralOptions = {}): Promise<Several> {
-    warnUnlessObject(options);
-    return this.#several(names, options);
+  async several(names: Iterable<string>, options?: SeveralOptions): Promise<Several> {
+    return await this.#several(names, optionsOf(options));
   }
 
   /** The same call with default options. */
@@ -151,9 +148,8 @@ export class Fencepost implements AsyncDisposable {
   }
 
   /** Waits until this candidate leads the election, and returns its lease. Release the lease to resign. */
-  campaign(name: string, options: CampaignOptions = {}): Promise<Leadership> {
-    warnUnlessObject(options);
-    return this.#campaign(name, options);
+  async campaign(name: string, options?: CampaignOptions): Promise<Leadership> {
+    return await this.#campaign(name, optionsOf(options));
   }
 
   /** The same call with default options. */
@@ -191,8 +187,11 @@ export class Fencepost implements AsyncDisposable {
    * safe to retry. If your users choose the key, put their account into it, or two users could get the same result. If
    * `work` throws or its process dies, the next caller runs it again, so each of its steps must be safe to repeat.
    *
-   * The result is stored as JSON, and even the first caller gets it in that form. If it cannot be stored, this call
-   * warns and still returns it (unchanged if it has no JSON form), and later calls fail with the code `not-kept`.
+   * A duplicate that arrives during the work waits for its result, for up to `waitMs`, which by default has no limit.
+   *
+   * The result is stored as JSON, and even the first caller gets it in that form. If it is too long, or JSON cannot hold
+   * it, as with a `Map`, an `Error` or a `Response`, this call warns and still returns it, and later calls fail with the
+   * code `not-kept`.
    *
    * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`. In a web
    * service, answer with the error's {@link FencepostError.httpStatus | httpStatus}, if it has one.
@@ -203,7 +202,7 @@ export class Fencepost implements AsyncDisposable {
     const begun = await this.#beginOnce(key, options).catch((error) =>
       error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error),
     );
-    if (!(begun instanceof RenewedLease)) return begun.body.result as Jsonified<T>;
+    if (!(begun instanceof RenewedLease)) return (parseExactly(begun.text) as { result: Jsonified<T> }).result;
     const holder = this.#nesting.holding([`once/${key}`], work);
     // Only errors about the key or the store get an `httpStatus`, so the last `catch` must recognize that of the work.
     // The work may also pass on the loss of this lease, which is about the key.
@@ -231,6 +230,7 @@ export class Fencepost implements AsyncDisposable {
         "schedule needs the option cron and a function, as in schedule(name, { cron: '0 3 * * *' }, work)",
       );
     }
+    [options, work] = optionsAndWork(options, work);
     const { onError, signal, waitMs, succeedAfterStop, ...others } = options;
     const terms = { ...others, timeZone: options.timeZone ?? localTimeZone() };
     const endpoint = new Endpoint(this.#transport, "jobs", name);
@@ -263,13 +263,14 @@ export class Fencepost implements AsyncDisposable {
   }
 
   /**
-   * Closes this client. Call it only after your work has finished, because every lease then reports a loss, and work
-   * that is still running fails with a `LeaseLostError`. Waiting calls fail with the code `closed`, and `lead` and
-   * `schedule` return.
+   * Closes this client. Waiting and later calls fail with the code `closed`. The signals of leaders and scheduled runs
+   * abort, and `lead` and `schedule` return.
    *
-   * Leases from `lock`, `several` and `campaign` are released at once. The work of `withLock` and similar calls gets up
-   * to 10 s to end, during which its lease is renewed; after that, the lock expires with its TTL. A private service
-   * ends with its last client. It is safe to call `close` more than once.
+   * Whatever holds a lock gets 10 s to finish and release it, during which its lease is renewed. After that, the lease
+   * reports a loss, and the lock is left to expire. So release your own leases before you call `close`. Only on a
+   * `memory:` store are those from `lock`, `several` and `campaign` released at once, since tests leave them behind.
+   *
+   * A private service ends with its last client. It is safe to call `close` more than once.
    */
   close(): Promise<void> {
     this.#closed ??= this.#activities.close().then(async (isIdle) => {
@@ -317,7 +318,6 @@ export class Fencepost implements AsyncDisposable {
     accept: Acquisition<T>["accept"],
     extraTimeMs = 0,
   ): Promise<T> {
-    warnOfPassword("name", endpoint.name);
     const fields = Object.assign(toFields(others), { client: this.#label });
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.#activities;

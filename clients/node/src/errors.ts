@@ -26,9 +26,34 @@ export class FencepostError extends Error {
   }
 }
 
-/** Somebody else still held the lock when `waitMs` ran out, so the work has not run. The message names the holder. */
+/** Who holds a lock, for your logs and error pages. */
+export interface Holder {
+  /** Its `client` label, or else its host and process id. */
+  readonly client: string;
+  /** All its labels, with `***` in place of passwords. */
+  readonly labels: Readonly<Record<string, string>>;
+  /** When it got the lock, if the store knows. */
+  readonly since: Date | undefined;
+}
+
+/** Somebody else still held the lock when `waitMs` ran out, so the work has not run. */
 export class BusyError extends FencepostError {
   override readonly name = "BusyError";
+  /** The name of the lock or election that was busy, or the key of `once`. */
+  declare readonly lock: string;
+  /** One of its holders, or `undefined` if the store doesn't know, or the lock was kept for a waiter. */
+  readonly holder: Holder | undefined;
+
+  constructor(
+    code: string,
+    message: string,
+    options?: { cause?: unknown; lock?: string; holder?: Holder | undefined },
+  ) {
+    super(code, message, options);
+    // Loggers print enumerable properties, and the exact name can contain a token.
+    Object.defineProperty(this, "lock", { value: options?.lock ?? "" });
+    this.holder = options?.holder;
+  }
 }
 
 /**
@@ -98,16 +123,4 @@ export function messageOf(error: unknown): string {
 
 export function warn(message: string): void {
   process.emitWarning(masked(message), "FencepostWarning");
-}
-
-let hasWarnedOfPassword = false;
-
-/** Warns once of a password in text that the store keeps. */
-export function warnOfPassword(what: "name" | "label", text: string): void {
-  if (hasWarnedOfPassword || masked(text) === text) return;
-  hasWarnedOfPassword = true;
-  warn(
-    `the ${what} "${text}" seems to contain a password, and is stored as it is, so anyone who can read the store ` +
-      `or list its locks can see it; leave the password out of the ${what}, and change it`,
-  );
 }

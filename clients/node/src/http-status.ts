@@ -1,6 +1,6 @@
 // Gives the errors of `once` their `httpStatus`, with the values of `Refusal::status` in Rust.
 
-import { FencepostError, failure, isAboutName, LeaseLostError, UnavailableError } from "./errors.js";
+import { BusyError, FencepostError, failure, isAboutName, LeaseLostError, UnavailableError } from "./errors.js";
 
 /** With 503, a retry with the same key gets the result or does the work. */
 const STATUSES = new Map([
@@ -21,8 +21,12 @@ export function throwWithHttpStatus(error: unknown): never {
   if (!(error instanceof FencepostError)) throw error;
   const httpStatus = statusOf(error);
   if (httpStatus === undefined || error.httpStatus !== undefined) throw error;
-  // Several calls can share an error, so each gets a copy. A loss belongs to one call, and must equal `signal.reason`.
-  const own = error instanceof LeaseLostError ? error : failure(error.code, error.message, error.cause);
+  // Several calls can share an error, so each gets a copy. These two belong to one call, and a loss must equal
+  // `signal.reason`.
+  const own =
+    error instanceof LeaseLostError || error instanceof BusyError
+      ? error
+      : failure(error.code, error.message, error.cause);
   GIVEN.set(own, httpStatus);
   throw Object.assign(own, { stack: error.stack, httpStatus });
 }

@@ -3,11 +3,12 @@ export {
   AccessDeniedError,
   BusyError,
   FencepostError,
+  type Holder,
   InvalidRequestError,
   LeaseLostError,
   UnavailableError,
 } from "./errors.js";
-export type { Jsonified } from "./json.js";
+export type { Jsonified, NotStored } from "./json.js";
 export type { Leadership, Lease, Run } from "./lease.js";
 export type {
   AcquireOptions,

@@ -1,25 +1,45 @@
+// Converts the results and payloads of `once`. `JSON.stringify` and `JSON.parse` change some values without an error,
+// so these functions refuse or preserve such values.
+
+import { types } from "node:util";
+
 type Json = string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json };
 
 /** JSON omits these from objects, and writes null for them elsewhere. */
 // biome-ignore lint/suspicious/noConfusingVoidType: work without a result has this type
-type Omitted = undefined | void | symbol | ((...args: never[]) => unknown);
+type Omitted = undefined | void | ((...args: never[]) => unknown);
+
+/** These keep their contents where JSON doesn't look. `arrayBuffer` stands for a `Response` and its relatives. */
+type Opaque =
+  | bigint
+  | symbol
+  | RegExp
+  | Iterable<unknown>
+  | AsyncIterable<unknown>
+  | { readonly [Symbol.toStringTag]: string }
+  | { arrayBuffer(): unknown };
 
 /**
- * The type of a result of `once`, which has been through JSON. For example, a `Date` becomes a string, a `Map` becomes
- * an empty object, and methods are left out.
+ * The type of a result of `once`, which has been through JSON. For example, a `Date` becomes a string, and methods are
+ * left out. A value that JSON cannot hold, such as a `Map` or an `Error`, becomes {@link NotStored}.
  */
 export type Jsonified<T> = unknown extends T ? T : T extends Omitted ? null : Value<T>;
+
+/** Takes the place of a `T` that `once` cannot store, so that code which uses it doesn't compile. Return plain data. */
+export interface NotStored<T> {
+  readonly "once cannot store this value; return plain data instead": T;
+}
 
 type Value<T> = T extends Json
   ? T
   : T extends { toJSON(): infer Written }
     ? Jsonified<Written>
-    : T extends bigint
-      ? never
-      : T extends ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | RegExp
-        ? Record<never, never>
-        : T extends readonly unknown[]
-          ? { [Index in keyof T]: Jsonified<T[Index]> }
+    : T extends readonly unknown[]
+      ? { [Index in keyof T]: Jsonified<T[Index]> }
+      : T extends Opaque
+        ? NotStored<T>
+        : keyof Error extends keyof T
+          ? NotStored<T>
           : { [Key in keyof T as KeptKey<Key, T[Key]>]: Member<T[Key]> };
 
 /** `never` for a property that JSON leaves out. In this file, `unknown extends T` tests for `any` and `unknown`. */
@@ -28,6 +48,54 @@ type KeptKey<Key, T> = Key extends symbol ? never : unknown extends T ? Key : [T
 /** Like `Jsonified`, for a property. If JSON omits its value, it reads as `undefined` rather than `null`. */
 type Member<T> = unknown extends T ? T : T extends Omitted ? undefined : Value<T>;
 
+/** Returns `value` as it comes back from JSON. Throws if that would lose some of its data. */
 export function throughJson<T>(value: T): Jsonified<T> {
-  return JSON.parse(JSON.stringify(value) ?? "null");
+  if (typeof value === "function") throw unfit("a function");
+  return JSON.parse(JSON.stringify(value, refuseLoss) ?? "null");
+}
+
+/** A replacer, so `value` is what `toJSON` has returned, if there is one. */
+function refuseLoss(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  if (typeof value === "number" && !Number.isFinite(value)) throw unfit(`${value}`);
+  if (typeof value === "bigint" || typeof value === "symbol") throw unfit(`a ${typeof value}`);
+  if (value === null && types.isDate(this[key])) throw unfit("an invalid Date");
+  if (typeof value === "object" && value !== null && hasHiddenData(value)) {
+    throw unfit(`an instance of ${value.constructor?.name || value.toString()}`);
+  }
+  return value;
+}
+
+/** JSON writes only an object's own fields, which is enough for a literal, and for a class that just holds data. */
+function hasHiddenData(value: object): boolean {
+  // Jest runs tests with globals of their own, so a comparison with `Object.prototype` would fail there.
+  const classes: object[] = [];
+  for (let each = Object.getPrototypeOf(value); each && Object.getPrototypeOf(each); each = Object.getPrototypeOf(each))
+    classes.push(each);
+  if (classes.length === 0 || Array.isArray(value)) return false;
+
+  const isBuiltIn = Object.prototype.toString.call(value) !== "[object Object]" || value instanceof Error;
+  const members = classes.flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)));
+  const hasGetter = members.some(([name, { get }]) => get && !Object.hasOwn(value, name));
+  return isBuiltIn || hasGetter || Object.keys(value).length === 0;
+}
+
+function unfit(what: string): TypeError {
+  return new TypeError(`JSON cannot hold ${what}; convert it to plain objects, arrays, strings and finite numbers`);
+}
+
+const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+
+/** Like `JSON.parse`, but a number that JavaScript would round, which another language can store, becomes a string. */
+export function parseExactly(text: string): unknown {
+  return JSON.parse(
+    text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' || fits(token) ? token : `"${token}"`)),
+  );
+}
+
+function fits(token: string): boolean {
+  const digitsOf = (number: string) => number.replace(/[eE].*|[-.]/g, "").replace(/^0+|(?<!0)0+$/g, "");
+  const number = Number(token);
+  // Some languages write a double with 17 digits, and not with as few as they can.
+  const spellings = token.includes(".") ? [String(number), number.toPrecision(17)] : [String(number)];
+  return spellings.map(digitsOf).includes(digitsOf(token));
 }

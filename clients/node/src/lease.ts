@@ -1,5 +1,5 @@
 import { type Activities, forwardAbort } from "./activities.js";
-import { failure, LeaseLostError, warn } from "./errors.js";
+import { type FencepostError, failure, LeaseLostError, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
 import type { ScheduleOptions } from "./options.js";
@@ -11,6 +11,8 @@ import { Watchdog } from "./watchdog.js";
 /**
  * A lock that you hold. The client renews the lease in the background until you release it. A lease can also be lost,
  * for example during a long outage, so pass `signal` to your work and `fence` to your database.
+ *
+ * You can destructure a lease or spread it into another object. A spread copy has no `fence` if the store issues none.
  */
 export interface Lease extends AsyncDisposable {
   /** The name of the lock. */
@@ -26,8 +28,8 @@ export interface Lease extends AsyncDisposable {
   /** Which of a semaphore's permits you hold, counted from 0. Use them to pick a resource, such as a GPU. */
   readonly slots: readonly number[];
   /**
-   * Aborts with a `LeaseLostError` when the lease is lost, so pass it to `fetch` and whatever else should stop then. In
-   * `lead` and `schedule`, it also aborts when you stop the call.
+   * Aborts with a `LeaseLostError` when the lease is lost, so pass it to `fetch` and whatever else should stop then. For
+   * a leader or a scheduled run, it also aborts when you stop the call or close the client.
    */
   readonly signal: AbortSignal;
   /**
@@ -63,18 +65,36 @@ type Outcome = "succeeded" | "failed" | "not_started" | "stopped" | "returned_af
 
 /**
  * The lease behind locks, leaderships, runs and keys of `once`. Its `Watchdog` renews it and detects a loss, while this
- * class runs the work, and releases the lease once: when the holder asks, when the work ends, or at `close`.
+ * class runs the work, and releases the lease once: when the holder asks, or when the work ends.
+ *
+ * The members of `Lease` are own properties, and its methods are bound, so that users can destructure and spread it.
  */
 export class RenewedLease implements Lease {
+  // All leases share these getters, which keeps them cheap to create.
+  static readonly #SIGNAL = {
+    enumerable: true,
+    configurable: true,
+    get(this: RenewedLease): AbortSignal {
+      return this.#watchdog.signal;
+    },
+  };
+  /** It is not enumerable, or a spread would throw. */
+  static readonly #NO_FENCE = {
+    configurable: true,
+    get(this: RenewedLease): never {
+      throw failure("unsupported", `the store issued no fence for ${this.name}; on Redis, add ?fence=clock to its URL`);
+    },
+  };
+
   readonly name: string;
+  declare readonly fence: bigint;
+  declare readonly signal: AbortSignal;
   readonly issuedFence: bigint | undefined;
   readonly slots: readonly number[];
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #releaseOperation: ReleaseOperation;
   readonly #watchdog: Watchdog;
-  /** Under `runUntil`, the signal that aborts at a loss and also with `#stop`. */
-  #signal: AbortSignal | undefined;
   #outcome: Outcome = "not_started";
   #stop: AbortSignal | undefined;
   #succeedsAfterStop = false;
@@ -93,19 +113,12 @@ export class RenewedLease implements Lease {
     this.#identity = { owner: grant.owner, ...fields };
     this.#releaseOperation = releaseOperation;
     this.#watchdog = new Watchdog(endpoint, this.#identity, grant);
+    Object.defineProperty(this, "signal", RenewedLease.#SIGNAL);
+    if (grant.fence === undefined) Object.defineProperty(this, "fence", RenewedLease.#NO_FENCE);
+    else this.fence = grant.fence;
   }
 
-  get fence(): bigint {
-    if (this.issuedFence !== undefined) return this.issuedFence;
-    throw failure("unsupported", `the store issued no fence for ${this.name}; on Redis, add ?fence=clock to its URL`);
-  }
-
-  get signal(): AbortSignal {
-    const loss = this.#watchdog.signal; // reads the clocks
-    return this.#signal ?? loss;
-  }
-
-  check(): void {
+  check = (): void => {
     const loss = this.#watchdog.poll();
     if (loss) {
       this.#lossReported = true;
@@ -113,24 +126,22 @@ export class RenewedLease implements Lease {
     }
     if (this.#released)
       throw failure("lost", `the lease of ${this.name} was released, so it no longer protects any work`);
-  }
+  };
 
-  async release(): Promise<void> {
+  release = async (): Promise<void> => {
     const closing = this.#closing;
     this.#closing = undefined;
     const loss = await (closing ?? this.#end());
     // `await using` would wrap the same loss twice in a SuppressedError.
     if (loss && !this.#lossReported) throw loss;
-  }
+  };
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.release();
-  }
+  [Symbol.asyncDispose] = (): Promise<void> => this.release();
 
   async start(activities: Activities): Promise<this> {
     try {
       await this.#watchdog.start();
-      this.#unlist = activities.add({ stop: () => this.#close(), abandon: () => this.#abandon() });
+      this.#unlist = activities.add({ stop: (reason) => this.#close(reason), abandon: () => this.#abandon() });
       // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
       this.#watchdog.onLoss = () => this.#isHeldWithoutWork() && this.#unlist?.();
       return this;
@@ -168,10 +179,7 @@ export class RenewedLease implements Lease {
   ): Promise<void> {
     this.#stop = stop;
     this.#succeedsAfterStop = succeedAfterStop;
-    const either = new AbortController();
-    const unlink = forwardAbort([this.signal, stop], either);
-    this.#signal = either.signal;
-    await this.run(work).finally(unlink);
+    await this.run(work).finally(forwardAbort([stop], this.#watchdog));
   }
 
   /** Stores the result of `once`, which frees its key. If the service records nothing, the key stays for its TTL. */
@@ -196,18 +204,26 @@ export class RenewedLease implements Lease {
     return this.#outcome === "not_started" && !this.#released;
   }
 
-  /** The client closes. Running work is told to stop, and its lease is renewed for as long as `close` waits for it. */
-  #close(): void {
-    this.#watchdog.announceLoss("its client was closed");
-    if (this.#isHeldWithoutWork()) this.#closing = this.#end();
+  /**
+   * The client closes. Its holder keeps the lease, because even one from `lock` may protect a request that is still
+   * running, and nothing tells us whether it belongs to the caller of `close` instead.
+   */
+  #close(reason: FencepostError): void {
+    if (this.#isHeldWithoutWork() && this.#endpoint.service.isInMemory) {
+      this.#watchdog.onLoss = undefined; // `close` must await the release
+      this.#watchdog.giveUp();
+      this.#closing = this.#end();
+    } else if (this.#releaseOperation === "resign") {
+      this.#watchdog.abort(reason); // a leader works until it is told to stop
+    }
   }
 
   #abandon(): void {
-    this.#watchdog.stop();
+    this.#watchdog.giveUp();
     if (this.#released) return;
     warn(
-      `close has stopped waiting for the work under ${this.name}, so its lock expires with the TTL even if that work ` +
-        "is still running; let the work finish before you close the client",
+      `${this.name} was still held 10 s after close, so its lease is lost, and the lock expires with its TTL; release ` +
+        "it, or let its work finish, before you close the client",
     );
   }
 
@@ -217,8 +233,7 @@ export class RenewedLease implements Lease {
     this.#released = true;
     this.#watchdog.stop();
     const loss = this.#watchdog.poll();
-    // The loss that `close` announces fails no run, as long as the lock is in fact still held.
-    const hasLostRun = loss && this.#outcome !== "not_started" && this.#watchdog.remainingMs === 0;
+    const hasLostRun = loss && this.#outcome !== "not_started";
     try {
       await this.#sendRelease(hasLostRun ? "failed" : this.#outcome, loss);
     } catch (error) {

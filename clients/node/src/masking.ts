@@ -1,5 +1,5 @@
-// Users sometimes name a lock after a database's URL. The name has to be stored as it is, so that all clients exclude
-// each other, but no error or warning needs to repeat its password. The rules are those of Rust's masking.rs.
+// Users sometimes name a lock after a URL with a token. The name has to be stored as it is, so that all clients exclude
+// each other, but no error or warning needs to repeat its secret. The rules are those of Rust's masking.rs.
 
 /** An option of a query, with its name as the group. Within a message, a quote can follow the URL. */
 const OPTION = /([?&][^?&=]*)=[^&"`]+/g;

@@ -4,7 +4,7 @@
 
 import { setImmediate } from "node:timers/promises";
 import { warn } from "./errors.js";
-import type { Work } from "./work.js";
+import { isGenerator, type Work } from "./work.js";
 
 /** A test that fakes the timers later does not replace this one. */
 const realImmediate = setImmediate;
@@ -28,7 +28,11 @@ export class NestingCheck {
         if (entry.holders++ === 0) this.#held.set(lock, entry);
       }
       try {
-        return await frame(() => work(held));
+        const result = await frame(() => work(held));
+        // An async function may have done all that needs the lock before it returned a generator.
+        if (isGenerator(result))
+          warn(`the work under ${locks[0]} has returned a generator, which runs without the lock`);
+        return result;
       } finally {
         for (const [lock, entry] of entries) {
           if (--entry.holders === 0) this.#held.delete(lock);

@@ -1,5 +1,6 @@
 import type { Agent } from "node:http";
-import { failure, warn } from "./errors.js";
+import { failure, messageOf } from "./errors.js";
+import { throughJson } from "./json.js";
 
 /** The options of `new Fencepost(url)`, which connects to a shared service. */
 export interface ClientOptions {
@@ -86,10 +87,11 @@ export interface OnceOptions extends AcquireOptions {
   /** How long to keep the result. After that, the same key runs the work again. The default is 24 hours. */
   keepForMs?: number | undefined;
   /**
-   * The contents of the request, up to 256 KiB. If the key comes back with another payload, the call fails with the
-   * code `other-payload` instead of returning another request's result.
+   * The contents of the request, as a string or any other JSON value of up to 256 KiB. If the key comes back with
+   * another payload, the call fails with the code `other-payload` instead of returning another request's result. The
+   * order of an object's keys doesn't matter, and `null` counts as no payload.
    */
-  payload?: string | undefined;
+  payload?: unknown;
 }
 
 /** The options that `lead` and `schedule` have in common. */
@@ -139,17 +141,25 @@ export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeati
   maxHoldMs?: number | undefined;
 }
 
-let hasWarnedOfOptions = false;
-
-/** JavaScript accepts `lock("a", 5000)`, which is how other libraries take a TTL. The value may be a secret. */
-export function warnUnlessObject(options: unknown): void {
-  const isLeftOut = options === undefined || options === false; // as in `isReader && { shared: true }`
-  if (hasWarnedOfOptions || typeof options === "object" || isLeftOut) return;
-  hasWarnedOfOptions = true;
-  warn(
-    `a call got a ${typeof options} in place of its options, and ignores it; pass an object, such as ` +
-      "{ waitMs: 5000 } to limit the wait, or { maxHoldMs: 5000 } for a lock that runs out by itself",
+/** Returns the options of a call. Its error never shows a value, which may be a secret. */
+export function optionsOf<Options extends object>(given: Options | undefined): Options {
+  // `false` comes from `isReader && { shared: true }`.
+  if (given === undefined || given === null || (given as unknown) === false) return {} as Options;
+  const kind = Object.prototype.toString.call(given);
+  if (kind === "[object Object]") return given;
+  throw failure(
+    "invalid",
+    `the options must be an object, but the call got a value of the type ${kind.slice("[object ".length, -1)}; pass, ` +
+      "for example, { waitMs: 5000 } to limit the wait, or { maxHoldMs: 5000 } for a lock that runs out by itself",
   );
+}
+
+/** Like `optionsOf`, for the calls that create a client. An option that they ignored could select other locks. */
+export function settingsOf<Options extends object>(call: string, given: Options, known: (keyof Options)[]): Options {
+  const options = optionsOf(given);
+  const unknown = Object.keys(options).find((option) => !known.includes(option as keyof Options));
+  if (unknown === undefined) return options;
+  throw failure("invalid", `${call} has no option ${unknown}; check its spelling, and pass only ${known.join(", ")}`);
 }
 
 /** The service's field for each option. */
@@ -180,9 +190,19 @@ export function toFields(options: object): object {
         "invalid",
         `there is no option ${option}; check its spelling, and note that the options for times end in Ms, as in ttlMs and waitMs`,
       );
-    if (value !== undefined) fields[field] = option.endsWith("Ms") ? toSpan(value) : value;
+    if (value === undefined) continue;
+    fields[field] = option.endsWith("Ms") ? toSpan(value) : option === "payload" ? toPayload(value) : value;
   }
   return fields;
+}
+
+/** Two payloads that JSON had emptied would count as the same. */
+function toPayload(value: unknown): unknown {
+  try {
+    return throughJson(value);
+  } catch (error) {
+    throw failure("invalid", `the payload is not valid: ${messageOf(error)}`, error);
+  }
 }
 
 export function toSpan(milliseconds: number): string {

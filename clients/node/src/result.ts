@@ -49,14 +49,14 @@ async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
 /** Repeats the request for the time that the lease has now. Renewals add none: a proxy may cut only this request. */
 async function keep({ endpoint, identity, watchdog }: HeldKey, fields: object): Promise<unknown> {
   const began = new Stopwatch();
-  const limitMs = watchdog.poll() ? 0 : watchdog.remainingMs; // a lease outlasts the loss that `close` announces
+  const limitMs = watchdog.remainingMs;
   const timeoutMs = STORE_TIMEOUT_MS;
   let hasWarned = false;
   for (;;) {
     try {
       return await endpoint.failOver(() => endpoint.post("keep", { ...identity, ...fields }, { timeoutMs }));
     } catch (error) {
-      if (!(error instanceof UnavailableError && began.elapsedMs < limitMs)) throw error;
+      if (!(error instanceof UnavailableError && began.elapsedMs < limitMs) || watchdog.hasGivenUp) throw error;
       if (error.code === "unavailable" && !hasWarned) {
         hasWarned = true;
         warn(`still waiting for the store to keep the result of ${endpoint.name}: ${error.message}`);

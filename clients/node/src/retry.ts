@@ -29,6 +29,8 @@ export interface Failure {
 export interface Wait {
   hasTimeout: boolean;
   hasTimeLeft: boolean;
+  /** Whether the wait timeout is zero, which gives each service one attempt. */
+  triesOnce: boolean;
   isCandidate: boolean;
   hasUntriedService: boolean;
   /** Whether a service or a proxy has ever accepted a connection of this client. */
@@ -45,6 +47,8 @@ export function decideRetry(failure: Failure, wait: Wait): Retry {
   // A grant that came too late would come too late again.
   if (!isOutage || failure.isLateGrant) return "give_up";
   if (mayRejoin) return "rejoin";
+  // The store has had the whole wait for its answer, and the next service would only ask the same store.
+  if (failure.code === "unavailable" && !wait.hasTimeLeft && !wait.triesOnce) return "give_up";
   if (wait.hasUntriedService) return "next_service";
 
   // A standby may start while the service is down. Other callers learn at once that their URL is wrong.

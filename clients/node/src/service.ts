@@ -14,6 +14,8 @@ export type AtEnd = "release" | "keep";
 export interface Service {
   /** How messages name it. */
   readonly name: string;
+  /** Whether it is a private service whose store is in its own memory. */
+  readonly isInMemory?: boolean;
   /** Returns where requests go. Their paths follow `path`. */
   locate(): RequestOptions | Promise<RequestOptions>;
   /** Called after a request got no reply, before the next attempt. */

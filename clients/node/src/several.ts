@@ -25,8 +25,10 @@ export interface Several extends AsyncDisposable {
 
 type Lock = (name: string, options: SeveralOptions) => Promise<RenewedLease>;
 
+/** As for a single lease, the members of `Several` are own properties, and its methods are bound. */
 export class SeveralLeases implements Several {
   readonly names: readonly string[];
+  declare readonly signal: AbortSignal;
   readonly #leases: RenewedLease[] = [];
   readonly #lost = new AbortController();
   #lossReported = false;
@@ -64,37 +66,36 @@ export class SeveralLeases implements Several {
     this.names = list.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
     const twice = list.find((name, index) => name === list[index + 1]);
     if (twice !== undefined) throw failure("invalid", `the list names the lock ${twice} twice; name each lock once`);
+    Object.defineProperty(this, "signal", { enumerable: true, configurable: true, get: () => this.#signal() });
   }
 
-  get signal(): AbortSignal {
+  #signal(): AbortSignal {
     for (const lease of this.#leases) void lease.signal; // reads the clocks
     return this.#lost.signal;
   }
 
-  fence(name: string): bigint {
+  fence = (name: string): bigint => {
     const lease = this.#leases.find((each) => each.name === name);
     if (!lease)
       throw failure("invalid", `${name} is not one of these locks; pass a name from the list that you locked`);
     return lease.fence;
-  }
+  };
 
-  check(): void {
+  check = (): void => {
     try {
       for (const lease of this.#leases) lease.check();
     } catch (loss) {
       this.#lossReported = true;
       throw loss;
     }
-  }
+  };
 
-  async release(): Promise<void> {
+  release = async (): Promise<void> => {
     const errors = await errorsOf(this.#leases.map((lease) => lease.release()));
     if (errors.length > 0 && !this.#lossReported) throw errors[0];
-  }
+  };
 
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.release();
-  }
+  [Symbol.asyncDispose] = (): Promise<void> => this.release();
 
   /** Like `run` of a lease, for all locks. */
   async run<T>(work: (several: Several) => T | PromiseLike<T>): Promise<T> {

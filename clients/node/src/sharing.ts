@@ -26,6 +26,8 @@ export async function privateService(store: string, options: OpenOptions): Promi
     );
   }
   const { namespace, program, takeover } = options;
+  if (takeover !== undefined && typeof takeover !== "boolean")
+    throw failure("invalid", "takeover must be true or false");
   // As in the other languages, the variable comes before the configuration's default.
   const chosen = store === "default" ? (process.env.FENCEPOST_STORE ?? store) : store;
   const variables = { FENCEPOST_STORE: chosen, FENCEPOST_NAMESPACE: namespace ?? process.env.FENCEPOST_NAMESPACE };
@@ -38,6 +40,7 @@ export async function privateService(store: string, options: OpenOptions): Promi
   let isClosed = false;
   const share = {
     name: "the private service",
+    isInMemory: chosen.startsWith("memory:"),
     // Another copy of this module may have started the service, and has other classes of errors.
     locate: () =>
       (isClosed ? Promise.reject(closed()) : entry.service.locate()).catch((error: FencepostError) => {

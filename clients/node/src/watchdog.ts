@@ -17,17 +17,18 @@ const MIN_PAUSE_MS = 10;
 export class Watchdog {
   /** Called at the loss, before the signal aborts. */
   onLoss: (() => void) | undefined;
+  /** Whether the client has closed and stopped waiting for the holder. */
+  hasGivenUp = false;
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #noticeMs: number;
-  readonly #lost = new AbortController();
+  /** Created at its first use, because most work never reads the signal. */
+  #aborter: AbortController | undefined;
   #grant: Grant;
   /** When the next renewal is due, counted from `#grant.sent`. Infinite during a renewal. */
   #renewAtMs = Infinity;
   #lastError: unknown;
   #loss: LeaseLostError | undefined;
-  /** What the holder was told in order to stop its work, although the lease lasts. */
-  #announcedLoss: LeaseLostError | undefined;
   #alarm: Alarm | undefined;
   #running = false;
   #isMuted = false;
@@ -61,20 +62,21 @@ export class Watchdog {
     this.#alarm?.cancel();
   }
 
-  /** Reports a loss to the holder, so that it stops. The renewals go on, because its work may take a while to end. */
-  announceLoss(reason: string): void {
-    if (!this.#running) return;
-    this.#announcedLoss = this.#lossBecause(reason);
-    if (!this.#isMuted) this.#lost.abort(this.#announcedLoss);
+  /** Ends the renewals, and reports a loss, because the client has closed. */
+  giveUp(): void {
+    this.hasGivenUp = true;
+    this.#lose(this.#lossBecause("its client was closed"));
+    this.stop();
+  }
+
+  /** Aborts the signal, which tells the holder to stop. The renewals go on, because its work may take a while to end. */
+  abort(reason: unknown): void {
+    this.#aborter ??= new AbortController();
+    this.#aborter.abort(reason);
   }
 
   /** Returns the loss, if any. It reads the clocks, since no timer has run yet just after a pause. */
   poll(): LeaseLostError | undefined {
-    const loss = this.#pollRealLoss();
-    return this.#announcedLoss ?? loss;
-  }
-
-  #pollRealLoss(): LeaseLostError | undefined {
     if (this.remainingMs === 0) {
       const reason = this.#lastError
         ? messageOf(this.#lastError)
@@ -90,12 +92,13 @@ export class Watchdog {
 
   get signal(): AbortSignal {
     this.poll();
-    return this.#lost.signal;
+    this.#aborter ??= new AbortController();
+    return this.#aborter.signal;
   }
 
   #tick(): void {
     this.#alarm?.cancel();
-    if (this.#pollRealLoss() || !this.#running) return;
+    if (this.poll() || !this.#running) return;
     if (this.#grant.sent.elapsedMs >= this.#renewAtMs) this.#enqueueOrOvertake();
     const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs);
     this.#alarm = new Alarm(pauseMs, () => this.#tick());
@@ -114,7 +117,7 @@ export class Watchdog {
   }
 
   readonly #atTurn = (): void => {
-    if (this.#running && !this.#pollRealLoss()) void this.#renew();
+    if (this.#running && !this.poll()) void this.#renew();
   };
 
   async #renew(): Promise<void> {
@@ -124,7 +127,7 @@ export class Watchdog {
     try {
       // If this connection is dead, there is time left to try another one.
       const grant = await this.#requestRenewal(Math.ceil(Math.min(this.remainingMs / 2 + RETRY_MS, TIMEOUT_MS)));
-      if (!this.#pollRealLoss()) this.#accept(grant);
+      if (!this.poll()) this.#accept(grant);
     } catch (error) {
       this.#lastError = error;
       this.#renewAtMs = this.#grant.sent.elapsedMs + RETRY_MS;
@@ -159,6 +162,6 @@ export class Watchdog {
     this.#running = false;
     this.#loss = loss;
     this.onLoss?.();
-    if (!this.#isMuted) this.#lost.abort(loss);
+    if (!this.#isMuted) this.abort(loss);
   }
 }

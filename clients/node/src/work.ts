@@ -1,5 +1,6 @@
+import { types } from "node:util";
 import { failure } from "./errors.js";
-import { warnUnlessObject } from "./options.js";
+import { optionsOf } from "./options.js";
 
 /** The function that you pass to a call such as `withLock`. It gets the lease, and the lock is held until it ends. */
 export type Work<Held, T> = (held: Held) => T | PromiseLike<T>;
@@ -10,15 +11,33 @@ export type Work<Held, T> = (held: Held) => T | PromiseLike<T>;
  */
 export type OnlyWork<Options, Held, T> = [work: Work<Held, T> & Options, ...none: never[]];
 
+const GENERATOR = "the work is a generator, whose body would run only after the release; consume it inside the work";
+
 /** Returns the options and the work of a call whose options may be left out. */
 export function optionsAndWork<Options extends object, Held, T>(
   first: Options,
   second: Work<Held, T> | undefined,
 ): [Options, Work<Held, T>] {
-  if (typeof first === "function" && second === undefined) return [{} as Options, first as Work<Held, T>];
-  if (typeof second !== "function") {
+  const hasOnlyWork = typeof first === "function" && second === undefined;
+  const work = hasOnlyWork ? (first as Work<Held, T>) : second;
+  if (typeof work !== "function") {
     throw failure("invalid", "the work is not a function; pass the name, then any options, and then the work");
   }
-  warnUnlessObject(first);
-  return [first ?? ({} as Options), second];
+  return [optionsOf(hasOnlyWork ? undefined : first), withoutGenerator(work)];
+}
+
+/** Refuses a generator function at once, and an ordinary function when it has only created a generator. */
+function withoutGenerator<Held, T>(work: Work<Held, T>): Work<Held, T> {
+  if (types.isGeneratorFunction(work)) throw failure("invalid", GENERATOR);
+  return (held) => {
+    const result = work(held);
+    if (isGenerator(result)) throw failure("invalid", GENERATOR);
+    return result;
+  };
+}
+
+/** Also recognizes those that TypeScript and Babel emulate. */
+export function isGenerator(value: unknown): boolean {
+  const methods = value as Partial<Generator> | undefined;
+  return typeof methods?.next === "function" && typeof methods.throw === "function";
 }

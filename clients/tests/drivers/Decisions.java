@@ -1,8 +1,12 @@
 package fencepost;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
+
 import com.google.gson.Gson;
 import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
 
 /** Prints the client's decisions for cases of ../src/decision.test.ts. It is in this package to reach them. */
 final class Decisions {
@@ -12,14 +16,16 @@ final class Decisions {
 
     public static void main(String[] args) {
         JsonArray decisions = new JsonArray();
-        for (JsonArray inputs : GSON.fromJson(args[1], JsonArray[].class)) {
+        for (JsonArray inputs : GSON.fromJson(new InputStreamReader(System.in, UTF_8), JsonArray[].class)) {
             decisions.add(GSON.toJsonTree(decide(args[0], inputs.get(0), inputs.get(1))));
         }
-        System.out.println(decisions);
+        new PrintStream(System.out, true, UTF_8).println(decisions);
     }
 
     private static Object decide(String subject, JsonElement event, JsonElement state) {
-        if (subject.equals("retry")) {
+        if (subject.equals("mask")) {
+            return Masking.masked(event.getAsString());
+        } else if (subject.equals("retry")) {
             return Retry.decide(GSON.fromJson(event, Retry.Failure.class), GSON.fromJson(state, Retry.Wait.class));
         }
         return Decision.decide(new Decision.Next(event.getAsJsonObject()), GSON.fromJson(state, Decision.Host.class));

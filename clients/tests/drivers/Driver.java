@@ -6,6 +6,7 @@ import com.google.gson.JsonDeserializer;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.annotations.JsonAdapter;
+import fencepost.BusyException;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
 import fencepost.Job;
@@ -83,6 +84,10 @@ final class Driver extends Thread {
             Map<String, Object> fields = new HashMap<>(Map.of(
                     "error", kind.replace("Exception", ""), "code", error.code(), "message", error.getMessage()));
             error.httpStatus().ifPresent(status -> fields.put("httpStatus", status));
+            if (error instanceof BusyException busy) {
+                busy.holder().filter(holder -> holder.since() != null).ifPresent(holder ->
+                        fields.put("busy", List.of(busy.lock(), holder.client(), holder.since().toEpochMilli())));
+            }
             report("failed", fields);
         } catch (InterruptedException error) {
             report("failed", Map.of("error", "Cancelled"));
@@ -288,7 +293,9 @@ final class Driver extends Thread {
                 case "maxHoldMs" -> options.maxHold(time(given, option));
                 case "shared" -> options.shared();
                 case "permits" -> options.permits(given.get(option).getAsInt(), given.get("of").getAsInt());
-                case "payload" -> options.payload(text(given, option));
+                case "payload" -> given.get(option).isJsonPrimitive()
+                        ? options.payload(text(given, option))
+                        : options.payload(GSON.fromJson(given.get(option), Map.class));
                 case "attempts" -> options.attempts(given.get(option).getAsInt());
                 case "retryPauseMs" -> options.retryPause(time(given, option));
                 case "allowedDelayMs" -> options.allowedDelay(time(given, option));

@@ -22,7 +22,9 @@ for await (const line of createInterface(process.stdin)) {
       (result) => report("returned", { result }),
       (error) => {
         const kind = error instanceof FencepostError ? error.name.replace(/Error$/, "") : error.message;
-        report("failed", { error: kind, code: error.code, message: error.message, httpStatus: error.httpStatus });
+        const { code, message, httpStatus, lock, holder } = error;
+        const busy = holder && [lock, holder.client, holder.since?.getTime()];
+        report("failed", { error: kind, code, message, httpStatus, busy });
       },
     );
   } else {

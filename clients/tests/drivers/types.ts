@@ -3,13 +3,17 @@
 import { Fencepost, type Lease, type LockOptions } from "fencepost";
 
 type Same<A, B> = [A, B] extends [B, A] ? true : false;
+interface Contact {
+  name: string;
+  message: string;
+}
 type Tree = { at: Date; children: Tree[] };
 
 export async function check(locks: Fencepost, tree: Tree): Promise<true[]> {
   const work = () => ({
     at: new Date(),
     sizes: [1, undefined],
-    seen: new Set([1]),
+    contact: { name: "", message: "" } as Contact,
     note: "" as string | undefined,
     f() {},
   });
@@ -17,11 +21,25 @@ export async function check(locks: Fencepost, tree: Tree): Promise<true[]> {
   const nothing = await locks.once("a", {}, async () => {});
   const recursive = await locks.once("a", () => tree);
   const same: [
-    Same<typeof mixed, { at: string; sizes: (number | null)[]; seen: Record<never, never>; note: string | undefined }>,
+    Same<typeof mixed, { at: string; sizes: (number | null)[]; contact: Contact; note: string | undefined }>,
     Same<typeof nothing, null>,
     Same<(typeof recursive.children)[0]["at"], string>,
   ] = [true, true, true];
   return same;
+}
+
+export async function notStored(locks: Fencepost): Promise<unknown[]> {
+  const work = () => ({ response: new Response(), error: new RangeError(), seen: new Set([1]), id: 1n });
+  const { response, error, seen, id } = await locks.once("a", { payload: { any: ["value"] } }, work);
+  // @ts-expect-error: JSON cannot hold a response
+  const status: number = response.status;
+  // @ts-expect-error: nor an error
+  const message: string = error.message;
+  // @ts-expect-error: nor a set
+  const size: number = seen.size;
+  // @ts-expect-error: nor a bigint
+  const digits: bigint = id;
+  return [status, message, size, digits];
 }
 
 export function withoutOptions(locks: Fencepost): Promise<bigint> {

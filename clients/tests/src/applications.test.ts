@@ -7,7 +7,7 @@ import { createServer, type RequestListener } from "node:http";
 import type { AddressInfo } from "node:net";
 import { describe, it, type TestContext } from "node:test";
 import { Fencepost } from "fencepost";
-import { run, Servers, who } from "./servers.js";
+import { run, Servers } from "./servers.js";
 
 /** Each mocks another host, and forbids all other requests. */
 const MOCKS = {
@@ -59,35 +59,9 @@ describe("applications in Node", { concurrency: true, timeout: 180_000 }, () => 
     assert.deepEqual(charges.sort(), keys.sort());
   });
 
-  it("application: close waits for a payment, and stores its result", async (test) => {
-    const { url } = await new Servers(test).redis();
-    const locks = await Fencepost.open(url);
-    const charge = async () => {
-      void locks.close();
-      await new Promise(setImmediate);
-      return "first";
-    };
-    assert.equal(await locks.once("a", charge), "first");
-    await locks.close();
-
-    await using next = await Fencepost.open(url);
-    assert.equal(await next.once("a", () => "second"), "first");
-  });
-
-  it("application: work that ignores close keeps its lock", async (test) => {
-    const servers = new Servers(test);
-    const { url } = await servers.redis();
-    const observer = await servers.service(url);
-    const locks = await Fencepost.open(url);
-    await new Promise((begun) => void locks.withLock("deaf", { ttlMs: 600_000 }, () => new Promise(begun)));
-    await locks.close();
-    assert.equal((await who(observer, "deaf")).holders.length, 1);
-  });
-
   it("application: a value that no request can carry ends the call", async () => {
     await using locks = await Fencepost.open("memory:values");
     await assert.rejects(locks.lead("a", { value: "x".repeat(1e6) }, String), { code: "too-large" });
-    await assert.rejects(locks.once("a", { payload: 1n as never }, String), { code: "invalid" });
   });
 
   for (const [call, [code, expected]] of Object.entries(CALLS_IN_OUTAGE)) {

@@ -46,27 +46,55 @@ describe("close", { timeout: 180_000 }, () => {
     });
   });
 
-  it("close: it renews a lock while it waits for the work, and no longer", async (test) => {
-    const service = await new Servers(test).service("memory:renewing");
-    const holders = async () => (await who(service, "deaf")).holders.length;
-    const locks = new Fencepost(service.url, { token: service.token });
+  it("close: running work finishes under its lock, and keeps its result", async (test) => {
+    const { url } = await new Servers(test).redis();
+    const locks = await Fencepost.open(url);
+    await using rival = await Fencepost.open(url, { takeover: false });
+    const closing = new EventEmitter();
+    const work = async (name: string, { check, signal }: Pick<Lease, "check" | "signal">) => {
+      await once(closing, "begun");
+      await assert.rejects(rival.lock(name, { waitMs: 1000 }), { code: "busy" });
+      check();
+      return signal.aborted ? "stopped" : "done";
+    };
+    const calls = Promise.all([
+      locks.withLock("a", (lease) => work("a", lease)),
+      locks.withSeveral(["b", "c"], (several) => work("b", several)),
+      locks.once("d", (lease) => work("once/d", lease)),
+      locks.lock("e").then((lease) => work("e", lease).finally(lease.release)),
+    ]);
+    await eventually(() => closing.listenerCount("begun") === 4);
+    const closed = locks.close();
+    closing.emit("begun");
+    await closed;
+    assert.deepEqual(await calls, ["done", "done", "done", "done"]);
+    await rival.withSeveral(["a", "b", "c", "e"], { waitMs: 0 }, () => {});
+    assert.equal(await rival.once("d", () => "again"), "done");
+  });
+
+  it("close: it renews a lock for 10 s, then reports a loss, and leaves the lock to expire", async (test) => {
+    const servers = new Servers(test);
+    const { url } = await servers.redis();
+    const observer = await servers.service(url);
+    const holders = async (name: string) => (await who(observer, name)).holders.length;
+    const locks = await Fencepost.open(url);
+    const bare = await locks.lock("bare", { ttlMs: 600_000 });
     const working = new EventEmitter();
-    const call = locks.withLock("deaf", { ttlMs: 6000 }, (lease) => {
-      working.emit("begun", lease);
-      return once(working, "finish");
+    const call = locks.withLock("slow", { ttlMs: 6000 }, (lease) => {
+      working.emit("begun");
+      return once(lease.signal, "abort");
     });
-    const [lease] = await once(working, "begun");
+    const lost = assert.rejects(call, { name: "LeaseLostError", message: /closed/ });
+    await once(working, "begun");
     const warning = once(process, "warning");
 
     const closed = locks.close();
-    assert.throws(() => lease.check(), { name: "LeaseLostError", message: /closed/ });
     await sleep(7000);
-    assert.equal(await holders(), 1, "the lock has expired while close was waiting");
-    await closed;
-    assert.match(String(await warning), /close has stopped waiting for the work under deaf/);
-    await eventually(async () => (await holders()) === 0);
-    working.emit("finish");
-    await assert.rejects(call, { name: "LeaseLostError", message: /closed/ });
+    assert.equal(await holders("slow"), 1, "the lock has expired while close was waiting");
+    await Promise.all([closed, lost]);
+    assert.match(String(await warning), /bare was still held 10 s after close/);
+    await assert.rejects(bare.release(), { name: "LeaseLostError", message: /closed/ });
+    assert.equal(await holders("bare"), 1);
   });
 
   it("close: once does not wait for an unreachable service to store its result", async (test) => {
@@ -86,9 +114,8 @@ describe("close", { timeout: 180_000 }, () => {
     const errors: unknown[] = [];
     const onError = (error: unknown) => errors.push(error);
     await using other = new Fencepost(service.url, { token: service.token });
-    await other.lock("busy");
+    await using _busy = await other.lock("busy");
     await using locks = new Fencepost(service.url, { token: service.token });
-    const bare = await locks.lock("bare");
     let working = 0;
     let holdersAtStop = 0;
     const work = async (lease: Lease) => {
@@ -99,7 +126,7 @@ describe("close", { timeout: 180_000 }, () => {
     };
     const calls = Promise.all([
       assert.rejects(locks.lock("busy"), { code: "closed" }),
-      assert.rejects(locks.withLock("working", {}, work), { name: "LeaseLostError", message: /closed/ }),
+      locks.withLeadership("serving", work),
       locks.lead("leading", { onError }, work),
       locks.schedule("running", { cron: "* * * * * *", onError }, work),
       locks.schedule("finishing", { cron: "* * * * * *", succeedAfterStop: true, onError }, work),
@@ -112,6 +139,5 @@ describe("close", { timeout: 180_000 }, () => {
     assert.deepEqual([left.map(({ name }) => name), holdersAtStop, errors], [["busy"], 4, []]);
     assert.match(JSON.stringify(await read(service, "/v1/jobs/running")), /returned after/);
     assert.match(JSON.stringify(await read(service, "/v1/jobs/finishing")), /"outcome":"succeeded"/);
-    await assert.rejects(bare.release(), { name: "LeaseLostError" });
   });
 });

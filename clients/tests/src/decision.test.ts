@@ -2,13 +2,14 @@
 // real service.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { it } from "node:test";
 import { LANGUAGES, type Language } from "./driver.js";
 import { run } from "./servers.js";
 
 /** What has happened, what the client knows, and what it must decide. */
-type Row = [event: object, state: object, expected: string | object];
+type Row = [event: object | string, state: object, expected: string | object];
 
 function retries(): Row[] {
   const failure = (code: string) => ({ code, hasWaited: false, hadLongestWait: false, isLateGrant: false });
@@ -16,6 +17,7 @@ function retries(): Row[] {
   const limited = {
     hasTimeout: true,
     hasTimeLeft: true,
+    triesOnce: false,
     isCandidate: false,
     hasUntriedService: false,
     hasConnected: true,
@@ -34,6 +36,9 @@ function retries(): Row[] {
     [{ ...late("unavailable"), isLateGrant: true }, unlimited, "give_up"],
     [late("unreachable"), limited, "rejoin"],
     [late("unavailable"), timedOut, "give_up"],
+    [late("unavailable"), { ...timedOut, hasUntriedService: true }, "give_up"],
+    [late("unavailable"), { ...timedOut, hasUntriedService: true, triesOnce: true }, "next_service"],
+    [late("unreachable"), { ...timedOut, hasUntriedService: true }, "next_service"],
     [failure("full"), { ...timedOut, hasUntriedService: true }, "next_service"],
     [failure("full"), limited, "give_up"],
     [failure("unavailable"), limited, "give_up"],
@@ -78,13 +83,28 @@ function ticks(): Row[] {
   ];
 }
 
+/** The file is a link to the cases of Rust's masking.rs. */
+function maskings(): Row[] {
+  const lines = readFileSync("masking-cases.txt", "utf8").split("\n");
+  const cases = lines.filter((line) => line && !line.startsWith("#")).map((line) => line.split(" => "));
+  assert(cases.length > 0);
+  return cases.map(([text = "", shown = text]) => [text, {}, shown]);
+}
+
 for (const language of Object.keys(LANGUAGES) as Language[]) {
+  it(`${language}: decision: a message masks passwords, and nothing else`, () => check(language, "mask", maskings()));
   it(`${language}: decision: a wait rejoins, asks the next service, pauses or gives up`, () =>
     check(language, "retry", retries()));
   it(`${language}: decision: a host retries, runs, stands by, waits or skips`, () => check(language, "tick", ticks()));
 }
 
-async function check(language: Language, subject: "retry" | "tick", rows: Row[]): Promise<void> {
+const NODE_FUNCTIONS = {
+  retry: ["retry", "decideRetry"],
+  tick: ["decision", "decide"],
+  mask: ["masking", "masked"],
+} as const;
+
+async function check(language: Language, subject: keyof typeof NODE_FUNCTIONS, rows: Row[]): Promise<void> {
   const decisions = language === "node" ? decideInNode(subject, rows) : await decideInJava(subject, rows);
   for (const [index, row] of rows.entries()) {
     const [decision, expected] = [decisions[index], row[2]];
@@ -94,16 +114,18 @@ async function check(language: Language, subject: "retry" | "tick", rows: Row[])
   }
 }
 
-function decideInNode(subject: string, rows: Row[]): unknown[] {
+function decideInNode(subject: keyof typeof NODE_FUNCTIONS, rows: Row[]): unknown[] {
   // The package does not export these modules.
   const load = createRequire(createRequire(import.meta.url).resolve("fencepost"));
-  const decide = subject === "retry" ? load("./retry.js").decideRetry : load("./decision.js").decide;
-  return rows.map(([event, state]) => decide(event, state));
+  const [file, name] = NODE_FUNCTIONS[subject];
+  return rows.map(([event, state]) => load(`./${file}.js`)[name](event, state));
 }
 
 /** Java's enums are in upper case. */
 async function decideInJava(subject: string, rows: Row[]): Promise<unknown[]> {
   const input = JSON.stringify(rows, (key, value) => (key === "lastRun" ? value.toUpperCase() : value));
-  const { stdout } = await run("java", ["fencepost.Decisions", subject, input]);
-  return JSON.parse(stdout, (_key, value) => (typeof value === "string" ? value.toLowerCase() : value));
+  const running = run("java", ["fencepost.Decisions", subject]);
+  running.child.stdin?.end(input);
+  const { stdout } = await running;
+  return JSON.parse(subject === "mask" ? stdout : stdout.replace(/"[A-Z_]+"/g, (name) => name.toLowerCase()));
 }

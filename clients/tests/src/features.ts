@@ -84,6 +84,29 @@ export const FEATURES: Cases = {
     assert.equal((await begin("13 EUR").expectError("Fencepost")).code, "other-payload");
   },
 
+  async "a payload is the same value in both languages, whatever the order of its keys"({ client, service }) {
+    using other = new Driver(client.language === "node" ? "java" : "node");
+    const first = client.start("once", service, "a", { payload: { sum: 12, items: ["é<", 0.5], coupon: null } });
+    await first.expect("held");
+    await first.finish();
+    const begin = (payload: object) => other.start("once", service, "a", { payload });
+    await begin({ coupon: null, items: ["é<", 0.5], sum: 12 }).expect("returned");
+    assert.equal((await begin({ items: ["é<", 0.5], sum: 12 }).expectError("Fencepost")).code, "other-payload");
+  },
+
+  async "a busy error names its lock and the holder"({ client, service }) {
+    const began = Date.now();
+    for (const form of ["withLock", "several", "campaign", "once"] as const) {
+      const holder = client.start(form, { ...service, label: "web-1" }, form);
+      await holder.expect("held");
+      const [lock, label, since] =
+        (await client.start(form, service, form, { waitMs: 0 }).expectError("Busy")).busy ?? [];
+      assert.deepEqual([lock, label], [form, "web-1"]);
+      assert(since && since >= began && since <= Date.now());
+      await holder.finish();
+    }
+  },
+
   async "only once's own refusals have an HTTP status"({ client, service }) {
     const status = async (form: Start["do"], key: string, options: Options = {}) => {
       const { code, httpStatus } = await client.start(form, service, key, { waitMs: 0, ...options }).expect("failed");
@@ -95,7 +118,7 @@ export const FEATURES: Cases = {
     assert.equal(await status("once", "a"), "busy 409");
     assert.equal(await status("once", "a", { payload: "13 EUR" }), "other-payload 422");
     assert.equal(await status("once", "b", { payload: "x".repeat(300_000) }), "too-large 413");
-    for (const key of ["", "a\tb", "\ud800", "x".repeat(510), "x".repeat(600)]) {
+    for (const key of ["", "a\tb", "\ud800", "x".repeat(510), "x".repeat(600), "pg://app:secret@db"]) {
       assert.equal(await status("once", key), "invalid 400");
     }
     assert.equal(await status("once", "b", { ttlMs: 1 }), "invalid none");

@@ -100,6 +100,10 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.match(stderr, /a call waits for scheduled, which the same thread holds/);
   });
 
+  it("java: once returns what its work returned, or else stores no result", async (test) => {
+    await (await setUp(test)).java(["ResultChecks"]);
+  });
+
   it("java: with checkManually, only check reports a loss, and each release logs it", async (test) => {
     const { stderr } = await (await setUp(test)).java(["ClientChecks", "checkManually"]);
     assert.equal(stderr.match(/a lock was lost before its release/g)?.length, 4, stderr);

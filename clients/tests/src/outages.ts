@@ -130,6 +130,23 @@ export const OUTAGES: Cases = {
     assert.equal((await client.start("once", service, "lasting").expect("returned")).result, "kept");
   },
 
+  async "a wait ends soon after its timeout if the store hangs"({ client, servers, redis, store, service }) {
+    using own = new Driver(client.language);
+    const slow = `${store}&timeout=10s`;
+    const [first, second] = await Promise.all([servers.service(slow), servers.service(slow)]);
+    const targets = [
+      { url: slow, isStore: true },
+      { ...first, others: [second.url, service.url] },
+    ];
+    for (const target of targets) await (await own.hold(target, "a")).finish();
+    redis.pause();
+    for (const target of targets) {
+      const began = Date.now();
+      const { at } = await own.start("withLock", target, "a", { waitMs: 1000 }).expectError("Unavailable");
+      assert(at - began < 6000, `a wait of 1 s took ${at - began} ms`);
+    }
+  },
+
   async "a call without a timeout logs that a shared service has waited for its store"({ client, servers, service }) {
     const holder = await client.hold(service, "awaited", { ttlMs });
     // In place of 10 minutes, after which the service gives this reply.

@@ -90,7 +90,8 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
     const redis = await new Servers(test).redis();
     await using locks = await Fencepost.open(redis.url);
     redis.pause();
-    await Promise.all([locks.lock("a", { waitMs: 0 }), locks.leader("b"), sleep(3000).then(() => redis.resume())]);
+    const calls = [locks.withLock("a", { waitMs: 0 }, () => {}), locks.leader("b")];
+    await Promise.all([...calls, sleep(3000).then(() => redis.resume())]);
   });
 
   it("private: once keeps the HTTP status that its work has set, and gives its own loss 503", async () => {
@@ -100,8 +101,8 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
       await assert.rejects(locks.once<unknown>("a", inner), { httpStatus: 429 });
     }
 
-    const lost = locks.once("b", (lease) => {
-      void locks.close();
+    const lost = locks.once("b", { ttlMs: 6000 }, (lease) => {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6000);
       lease.check();
     });
     await assert.rejects(lost, { name: "LeaseLostError", httpStatus: 503 });

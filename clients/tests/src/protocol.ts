@@ -9,7 +9,7 @@ export interface Options {
   permits?: number;
   of?: number;
   value?: string;
-  payload?: string;
+  payload?: unknown;
   cron?: string;
   attempts?: number;
   retryPauseMs?: number;
@@ -92,4 +92,6 @@ export interface Event {
   code?: string;
   message?: string;
   httpStatus?: number;
+  /** With `Busy`: the lock, and its holder's `client` and `since` in milliseconds. */
+  busy?: [string, string, number];
 }

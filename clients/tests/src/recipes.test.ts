@@ -5,7 +5,9 @@ import { once } from "node:events";
 import { Agent, request } from "node:http";
 import { text } from "node:stream/consumers";
 import { describe, it, type TestContext } from "node:test";
+import { Redis } from "ioredis";
 import pg from "pg";
+import { Mutex } from "redis-semaphore";
 import { Example } from "./manual.js";
 import { ask, eventually, run, type Server, Servers, who } from "./servers.js";
 
@@ -111,6 +113,54 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
 
     assert((await ask(service, "/take", "orders/1", { ttl: "10m" })).ok);
     assert.equal(await start().line(), "BusyError");
+  });
+
+  it("recipe: a host between two deployments excludes redis-semaphore and Fencepost, also after a kill", async (test) => {
+    const servers = new Servers(test);
+    const store = await servers.redis();
+    const service = await servers.service(store.url);
+    const redis = new Redis(store.url).on("error", () => {});
+    test.after(() => redis.disconnect());
+    const old = new Mutex(redis, "reports", { acquireAttemptsLimit: 1 });
+    const start = () => new Example(test, "node", "mutex", store);
+
+    await old.acquire();
+    const killed = start();
+    const begun = killed.line().then(() => old.isAcquired);
+    await eventually(async () => (await who(service, "reports")).holders.length === 1);
+    await old.release();
+    assert.equal(await begun, false, "it has not waited for the old host");
+    assert.deepEqual([await old.tryAcquire(), (await ask(service, "/take", "reports", {})).status], [false, 409]);
+
+    killed.process.kill("SIGKILL");
+    await eventually(() => old.tryAcquire());
+    await old.release();
+    const next = start();
+    assert.equal(await next.line(), "reporting");
+    next.process.stdin.end();
+    await eventually(async () => (await who(service, "reports")).holders.length === 0);
+    assert.equal(await redis.exists("mutex:reports"), 0);
+  });
+
+  it("recipe: the job from node-cron runs each tick on one host, through a kill and a restart", async (test) => {
+    const store = await new Servers(test).redis();
+    const ticks: string[] = [];
+    const start = () => {
+      const host = new Example(test, "node", "cron", store);
+      host.process.stdout.on("data", (lines) => ticks.push(...`${lines}`.trim().split("\n")));
+      return host;
+    };
+    const twoMoreTicks = (count = ticks.length) => eventually(() => ticks.length >= count + 2);
+
+    const killed = start();
+    await twoMoreTicks();
+    const hosts = [start(), start()];
+    await twoMoreTicks();
+    killed.process.kill("SIGKILL");
+    await twoMoreTicks();
+    assert.equal(new Set(ticks).size, ticks.length, ticks.join());
+    for (const host of hosts) host.process.kill("SIGTERM");
+    for (const host of hosts) await host.ended;
   });
 
   it("recipe: a follower ends at the stop", async (test) => {

@@ -64,10 +64,9 @@ describe("warnings in Node", { concurrency: 2, timeout: 180_000 }, () => {
     assert.equal(await warningsOf(code), "");
   });
 
-  it("warning: none for a second permit that fits, or for options that are left out", async () => {
+  it("warning: none for a second permit that fits", async () => {
     const code = `const use = (work) => locks.withLock("a", { permits: 1, of: 2 }, work);
-      await use(() => use(() => {}));
-      for (const options of [undefined, null, false]) await locks.withLock("a", options, () => {});`;
+      await use(() => use(() => {}));`;
     assert.equal(await warningsOf(code), "");
   });
 
@@ -82,18 +81,8 @@ describe("warnings in Node", { concurrency: 2, timeout: 180_000 }, () => {
     assert.equal(await warningsOf(code), "granted\n");
   });
 
-  for (const call of [
-    'locks.lock("a", 5000)',
-    'locks.withLock("a", 5000, () => {})',
-    'locks.several(["a"], 5000)',
-    'locks.campaign("a", () => {})',
-    'Fencepost.open("memory:warnings", "secret")',
-    'new Fencepost("http://127.0.0.1", "secret")',
-  ]) {
-    it(`warning: ${call} works, but its options are no object`, async () => {
-      const warnings = await warningsOf(`await (await ${call})?.[Symbol.asyncDispose]()`);
-      assert.match(warnings, /in place of its options, and ignores it/);
-      assert.doesNotMatch(warnings, /secret/);
-    });
-  }
+  it("warning: async work returns a generator", async () => {
+    const code = `await locks.withLock("a", async () => (function* () {})()); await sleep(1);`;
+    assert.match(await warningsOf(code), /generator, which runs without the lock/);
+  });
 });

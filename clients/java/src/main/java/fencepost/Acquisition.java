@@ -25,6 +25,8 @@ record Acquisition<L extends Lease>(
 
     /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
     private static final long MAX_WAIT_MS = 600_000;
+    /** The shortest wait of a repeated request. With none, the service would give its store all the time it needs. */
+    private static final long MIN_WAIT_MS = 250;
     /** A request that fails after this time was in the queue, and a proxy may have cut it for being idle. */
     private static final long WAITED_MS = 1000;
     private static final long CANCEL_REQUEST_TIMEOUT_MS = 1000;
@@ -36,16 +38,16 @@ record Acquisition<L extends Lease>(
 
     /** Repeats the request for as long as {@link Retry#decide} says. */
     Result<L> await(Options options) throws InterruptedException {
-        Log.warnOfPassword("name", endpoint.name());
         Transport transport = endpoint.transport;
         boolean hasTimeout = options.waitMs() != Long.MAX_VALUE;
         Stopwatch began = new Stopwatch();
         LongSupplier remainingMs = () -> Math.max(0, options.waitMs() - began.elapsedMs());
+        long leastMs = Math.min(options.waitMs(), MIN_WAIT_MS);
         boolean wasQueued = false;
         int failures = 0;
         int pauses = 0;
 
-        for (long leftMs = options.waitMs(); ; leftMs = remainingMs.getAsLong()) {
+        for (long leftMs = options.waitMs(); ; leftMs = Math.max(remainingMs.getAsLong(), leastMs)) {
             Stopwatch round = new Stopwatch();
             try {
                 return attempt(Math.min(leftMs, MAX_WAIT_MS), options);
@@ -56,12 +58,13 @@ record Acquisition<L extends Lease>(
                 failures++;
 
                 boolean hasTimeLeft = remainingMs.getAsLong() > 0;
+                boolean triesOnce = options.waitMs() == 0;
                 boolean isCandidate = operation.equals("campaign");
                 boolean hasUntriedService = failures < transport.servicesToTry(error);
                 boolean hasConnected = transport.hasConnected;
                 boolean hasFoundService = transport.hasReplied || wasQueued;
-                Retry retry = Retry.decide(failure, new Retry.Wait(
-                        hasTimeout, hasTimeLeft, isCandidate, hasUntriedService, hasConnected, hasFoundService));
+                Retry retry = Retry.decide(failure, new Retry.Wait(hasTimeout, hasTimeLeft, triesOnce, isCandidate,
+                        hasUntriedService, hasConnected, hasFoundService));
                 if (retry == Retry.GIVE_UP) {
                     throw error;
                 }
@@ -120,7 +123,7 @@ record Acquisition<L extends Lease>(
         JsonObject id = new JsonObject();
         id.addProperty("request", request.id());
         try {
-            endpoint.transport.send(service, new Request("cancel", id, CANCEL_REQUEST_TIMEOUT_MS, null));
+            endpoint.transport.send(service, new Request("cancel", null, id, CANCEL_REQUEST_TIMEOUT_MS, null));
             return true;
         } catch (FencepostException notThere) {
             return false;

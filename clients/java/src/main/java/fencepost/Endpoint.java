@@ -54,7 +54,7 @@ final class Endpoint {
     }
 
     Reply get() throws InterruptedException {
-        return failOver(() -> send(new Request(path(""), null, Transport.TIMEOUT_MS, null)));
+        return failOver(() -> send(new Request(path(""), name, null, Transport.TIMEOUT_MS, null)));
     }
 
     Reply post(String operation, JsonObject fields, long timeoutMs) throws InterruptedException {
@@ -62,7 +62,7 @@ final class Endpoint {
     }
 
     Request request(String operation, JsonObject fields, long timeoutMs, String id) {
-        return new Request(path("/" + operation), fields, timeoutMs, id);
+        return new Request(path("/" + operation), name, fields, timeoutMs, id);
     }
 
     Reply send(Request request) throws InterruptedException {

@@ -11,6 +11,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.time.ZoneId;
 import java.util.Collection;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -22,6 +23,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 import java.util.function.Function;
+import java.util.stream.BaseStream;
 
 /**
  * A client that takes locks, elects leaders, shares scheduled jobs and does work only once. It is thread-safe, so
@@ -47,7 +49,8 @@ public final class Fencepost implements AutoCloseable {
     /** Null for a client of shared services. */
     private final PrivateService ownService;
     private final String label;
-    private final Gson gson;
+    /** Null unless the program has its own. */
+    private final JsonCodec ownCodec;
     private final NestingCheck nesting = new NestingCheck();
     private final Map<FencepostLock.Key, FencepostLock.Hold> holds = new ConcurrentHashMap<>();
     private final AtomicBoolean hasWarnedOfServiceDeath = new AtomicBoolean();
@@ -57,10 +60,7 @@ public final class Fencepost implements AutoCloseable {
         this.transport = transport;
         this.ownService = ownService;
         this.label = label;
-        this.gson = gson;
-        if (label != null) {
-            Log.warnOfPassword("label", label);
-        }
+        this.ownCodec = gson == null ? null : new JsonCodec(gson);
     }
 
     /**
@@ -193,8 +193,9 @@ public final class Fencepost implements AutoCloseable {
      * request safe to retry. The result is stored as JSON, so every caller gets it as Gson reads it back. If the work
      * throws or its process dies, the next caller runs it again, so each of its steps must be safe to repeat.
      *
-     * <p>If the result cannot be stored, this call logs a warning and still returns it. The work counts as done, so
-     * later calls fail with the code {@code not-kept}.
+     * <p>If the result is too long, or would lose data in JSON, as an instance of a subclass of {@code type} does, this
+     * call logs a warning and still returns it. The work counts as done, so later calls fail with the code
+     * {@code not-kept}.
      *
      * @throws FencepostException with the code {@code other-payload} if the key was used with another
      *     {@link Options#payload}; in a web service, answer with its {@link FencepostException#httpStatus}
@@ -203,15 +204,17 @@ public final class Fencepost implements AutoCloseable {
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         options.refuseManualCheck("once");
-        gson.getAdapter(type); // refuses a type that Gson cannot write, before the work has had its effect
+        codec().checkType(type); // before the work has had its effect
+        // Otherwise the key would count as done, although the work has not run yet, and may still fail.
         if (type == Future.class || type == CompletionStage.class) {
-            // Otherwise the key would count as done, even if the future fails later.
             throw new InvalidRequestException("once cannot store a future; wait for its value inside the work");
+        } else if (BaseStream.class.isAssignableFrom(type) || Iterator.class.isAssignableFrom(type)) {
+            throw new InvalidRequestException("once cannot store a stream or an iterator; return a list instead");
         }
 
         Acquisition.Result<Lease> begun = beginOnce(key, options);
         if (begun.lease() == null) {
-            return gson.fromJson(begun.reply().body().get("result"), type);
+            return codec().read(begun.reply().body().get("result"), type);
         }
 
         // Only the failures of this `once` get an HTTP status, so we have to tell them from those of its work.
@@ -226,7 +229,7 @@ public final class Fencepost implements AutoCloseable {
             }
         };
         try {
-            return begun.lease().<T, E>run(lease -> lease.keep(watched.run(lease), type, gson));
+            return begun.lease().<T, E>run(lease -> lease.keep(watched.run(lease), type, codec()));
         } catch (FencepostException error) {
             throw error == errorOfWork.get() ? error : error.withHttpStatus();
         }
@@ -309,7 +312,15 @@ public final class Fencepost implements AutoCloseable {
     private JsonObject fields(Options options) {
         JsonObject fields = options.toFields();
         fields.addProperty("client", label);
+        if (options.payload() != null) {
+            fields.add("payload", codec().writePayload(options.payload()));
+        }
         return fields;
+    }
+
+    /** The default is loaded only at its first use, which keeps {@link #open} quick. */
+    private JsonCodec codec() {
+        return ownCodec != null ? ownCodec : JsonCodec.DEFAULT;
     }
 
     private Grant readGrant(Reply reply) {
@@ -327,7 +338,7 @@ public final class Fencepost implements AutoCloseable {
         private String token;
         private String client;
         private HttpClient http;
-        private Gson gson = new Gson();
+        private Gson gson;
         private Path program;
         private String namespace;
         private Boolean takeover;
@@ -354,7 +365,10 @@ public final class Fencepost implements AutoCloseable {
             return this;
         }
 
-        /** Sets the Gson for the results of {@code once}, for instance one with an adapter for {@code Instant}. */
+        /**
+         * Sets the Gson for the results and payloads of {@code once}, for instance one with an adapter for
+         * {@code Instant}. If it reads every number of an undeclared type as a double, the client keeps them exact.
+         */
         public Builder gson(Gson gson) {
             this.gson = Objects.requireNonNull(gson);
             return this;

@@ -63,7 +63,6 @@ public class FencepostException extends RuntimeException {
 
     static FencepostException of(String code, String message) {
         return switch (code) {
-            case "busy" -> new BusyException(message);
             case "lost" -> new LeaseLostException(message, null);
             case "unreachable", "unavailable", "stopping", "full" -> new UnavailableException(code, message, null);
             case "unauthorized", "forbidden" -> new AccessDeniedException(code, message);

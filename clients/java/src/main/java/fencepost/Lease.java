@@ -1,6 +1,5 @@
 package fencepost;
 
-import com.google.gson.Gson;
 import com.google.gson.JsonObject;
 import java.util.List;
 import java.util.OptionalLong;
@@ -173,11 +172,11 @@ public class Lease implements AutoCloseable {
     }
 
     /** Stores the result of {@code once}, which frees its key. If nothing is recorded, the key stays for its TTL. */
-    <T> T keep(T value, Class<T> type, Gson gson) {
+    <T> T keep(T value, Class<T> type, JsonCodec codec) {
         watchdog.mute(); // a renewal that arrives after the result finds the key free
         interrupt.withdraw();
         try {
-            return new ResultWriter(endpoint, identity, watchdog).store(value, type, gson);
+            return new ResultWriter(endpoint, identity, watchdog).store(value, type, codec);
         } finally {
             released.set(true);
             watchdog.stop();

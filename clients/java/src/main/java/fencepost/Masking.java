@@ -10,8 +10,8 @@ import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 
 /**
- * Users sometimes name a lock after a database's URL. The name has to be stored as it is, so that all clients exclude
- * each other, but no exception or log line needs to repeat its password. The rules are those of Rust's masking.rs.
+ * Users sometimes name a lock after a URL with a token. The name has to be stored as it is, so that all clients exclude
+ * each other, but no exception or log line needs to repeat its secret. The rules are those of Rust's masking.rs.
  */
 final class Masking {
     private static final Pattern WORD = Pattern.compile("\\S+", Pattern.UNICODE_CHARACTER_CLASS);

@@ -28,25 +28,29 @@ public final class Options {
     private final long waitMs;
     private final Consumer<LeaseLostException> lossCallback;
     private final Set<Flag> flags;
+    /** It is not among the fields yet, since only the client has the Gson for it. */
+    private final Object payload;
 
     /** The options that only the client reads. */
     private enum Flag { CHECK_MANUALLY, SUCCEED_AFTER_STOP }
 
-    private Options(JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, Set<Flag> flags) {
+    private Options(JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, Set<Flag> flags,
+            Object payload) {
         this.fields = fields;
         this.waitMs = waitMs;
         this.lossCallback = lossCallback;
         this.flags = flags;
+        this.payload = payload;
     }
 
     /** Returns options that wait for as long as it takes, even through an outage of the store. */
     public static Options waitForever() {
-        return new Options(new JsonObject(), Long.MAX_VALUE, null, Set.of());
+        return new Options(new JsonObject(), Long.MAX_VALUE, null, Set.of(), null);
     }
 
     /** Returns options that wait for at most this time, after which the call throws a {@link BusyException}. */
     public static Options waitAtMost(Duration limit) {
-        return new Options(new JsonObject(), Math.max(0, TimeUnit.MILLISECONDS.convert(limit)), null, Set.of());
+        return new Options(new JsonObject(), Math.max(0, TimeUnit.MILLISECONDS.convert(limit)), null, Set.of(), null);
     }
 
     /** Returns options that don't wait, so the call throws a {@link BusyException} if the lock is held. */
@@ -76,7 +80,7 @@ public final class Options {
      * if the work runs on another thread, or needs some other way to stop. It is called on a thread of the client.
      */
     public Options onLoss(Consumer<LeaseLostException> callback) {
-        return new Options(fields, waitMs, Objects.requireNonNull(callback), flags);
+        return new Options(fields, waitMs, Objects.requireNonNull(callback), flags, payload);
     }
 
     /**
@@ -121,7 +125,16 @@ public final class Options {
      * another payload, it fails with the code {@code other-payload} instead of returning a result that doesn't fit.
      */
     public Options payload(String payload) {
-        return with("payload", new JsonPrimitive(payload));
+        return payload((Object) payload);
+    }
+
+    /**
+     * Like {@link #payload(String)}, for a value that the client's Gson writes as JSON, such as a record or a map. The
+     * same JSON is the same payload in every language, whatever the order of its keys. Use a list rather than a set,
+     * because the order of elements does matter.
+     */
+    public Options payload(Object payload) {
+        return new Options(fields, waitMs, lossCallback, flags, Objects.requireNonNull(payload));
     }
 
     /**
@@ -181,13 +194,13 @@ public final class Options {
     }
 
     Options withWaitMs(long limitMs) {
-        return new Options(fields, limitMs, lossCallback, flags);
+        return new Options(fields, limitMs, lossCallback, flags, payload);
     }
 
     Options with(String field, JsonPrimitive value) {
         JsonObject changed = toFields();
         changed.add(field, value);
-        return new Options(changed, waitMs, lossCallback, flags);
+        return new Options(changed, waitMs, lossCallback, flags, payload);
     }
 
     JsonObject toFields() {
@@ -197,6 +210,11 @@ public final class Options {
     /** Returns a time that is set. */
     Optional<Long> millis(String field) {
         return Optional.ofNullable(fields.get(field)).map(span -> Long.valueOf(span.getAsString().replace("ms", "")));
+    }
+
+    /** Returns null if there is none. */
+    Object payload() {
+        return payload;
     }
 
     long waitMs() {
@@ -211,7 +229,7 @@ public final class Options {
     private Options with(Flag flag) {
         Set<Flag> changed = EnumSet.of(flag);
         changed.addAll(flags);
-        return new Options(fields, waitMs, lossCallback, changed);
+        return new Options(fields, waitMs, lossCallback, changed, payload);
     }
 
     private static JsonPrimitive span(Duration time) {

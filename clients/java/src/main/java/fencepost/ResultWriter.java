@@ -1,6 +1,5 @@
 package fencepost;
 
-import com.google.gson.Gson;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
@@ -15,10 +14,13 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
     private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
     /** Stores the value, or else that the work is done. Returns what the worker gets. Throws only after a loss. */
-    <T> T store(T value, Class<T> type, Gson gson) {
-        JsonElement json = null;
+    <T> T store(T value, Class<T> type, JsonCodec codec) {
+        T result = value;
         try {
-            json = gson.toJsonTree(value);
+            JsonElement json = codec.write(value);
+            T copy = readBack(json, value, type, codec);
+            codec.checkSame(value, copy);
+            result = copy;
             keep("result", json);
         } catch (Exception | Error error) { // a value that contains itself overflows the stack
             if (error instanceof FencepostException refusal && isLoss(refusal)) {
@@ -27,9 +29,13 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
             String consequence = giveUpResult(error);
             Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + error);
         }
+        return result;
+    }
 
+    /** A failure here doesn't prevent storing the result, since an adapter may succeed for a later caller. */
+    private <T> T readBack(JsonElement json, T value, Class<T> type, JsonCodec codec) {
         try {
-            return json == null ? value : gson.fromJson(json, type);
+            return codec.read(json, type);
         } catch (Exception | Error error) {
             Log.warn("the work of " + endpoint.name() + " is done, and this call returns its result unchanged, "
                     + "since Gson cannot read it back: " + error);

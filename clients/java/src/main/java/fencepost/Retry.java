@@ -30,12 +30,14 @@ enum Retry {
     /**
      * What the call knows at that moment.
      *
+     * @param triesOnce whether the wait timeout is zero, which gives each service one attempt
      * @param hasConnected whether a service or a proxy has ever accepted a connection of this client
      * @param hasFoundService whether one has ever replied, or has kept a request of this call waiting
      */
     record Wait(
             boolean hasTimeout,
             boolean hasTimeLeft,
+            boolean triesOnce,
             boolean isCandidate,
             boolean hasUntriedService,
             boolean hasConnected,
@@ -55,6 +57,10 @@ enum Retry {
         }
         if (mayRejoin) {
             return REJOIN;
+        }
+        // The store has had the whole wait for its answer, and the next service would only ask the same store.
+        if (failure.code().equals("unavailable") && !wait.hasTimeLeft() && !wait.triesOnce()) {
+            return GIVE_UP;
         }
         if (wait.hasUntriedService()) {
             return NEXT_SERVICE;

@@ -49,8 +49,11 @@ final class Transport {
     /** The stopwatch was started before the request was sent. */
     record Reply(JsonObject body, Stopwatch sent) {}
 
-    /** Without {@code fields}, the method is GET. {@code id} is null, or names the request for a cancellation. */
-    record Request(String path, JsonObject fields, long timeoutMs, String id) {}
+    /**
+     * Without {@code fields}, the method is GET. {@code name} is the lock that it is about, if any. {@code id} is null,
+     * or names the request for a cancellation.
+     */
+    record Request(String path, String name, JsonObject fields, long timeoutMs, String id) {}
 
     Transport(List<Service> services) {
         if (services.isEmpty()) {
@@ -146,6 +149,10 @@ final class Transport {
         }
         if (body != null && text(body, "type").startsWith(PROBLEMS)) {
             String code = text(body, "type").substring(PROBLEMS.length());
+            if (code.equals("busy")) {
+                Holder holder = body.get("holder") instanceof JsonObject party ? Holder.parse(party) : null;
+                throw new BusyException(text(body, "detail"), request.name(), holder);
+            }
             throw code.equals("invalid") && text(body, "field").equals("name")
                     ? InvalidRequestException.aboutName(text(body, "detail"))
                     : FencepostException.of(code, text(body, "detail"));

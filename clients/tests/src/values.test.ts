@@ -1,0 +1,118 @@
+// What Node's calls accept and return: options, results, payloads and leases.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { after, before, describe, it } from "node:test";
+import { Fencepost } from "fencepost";
+import { ask, Servers } from "./servers.js";
+
+class Row {
+  constructor(readonly id = 7) {}
+  save(): void {}
+}
+
+class Account extends Row {
+  get balance(): number {
+    return 12;
+  }
+}
+
+describe("values in Node", { timeout: 180_000 }, () => {
+  let locks: Fencepost;
+  before(async () => {
+    locks = await Fencepost.open("memory:values");
+  });
+  after(() => locks.close());
+
+  it("values: once neither stores nor changes what JSON cannot hold, and refuses it as a payload", async () => {
+    const collections = [new Map([[1, 2]]), new Set([1]), new Uint8Array(1), /a/, Promise.resolve(), Symbol()];
+    const instances = [new Error("declined"), new Response("paid"), new Account(), new (class Declined {})()];
+    const values = [...collections, ...instances, NaN, -Infinity, new Date(NaN), 1n];
+    for (const [index, value] of [...values, ...values.map((value) => ({ in: [value] })), String].entries()) {
+      if (value instanceof Promise) continue; // the call awaits it
+      assert.equal(await locks.once(`unfit/${index}`, () => value), value);
+      await assert.rejects(locks.once(`unfit/${index}`, assert.fail as never), { code: "not-kept" });
+      await assert.rejects(locks.once("a", { payload: value }, String), { code: "invalid", message: /cannot hold/ });
+    }
+  });
+
+  it("values: once gives every caller the same data, in the order of its keys", async () => {
+    const numbers = [2 ** 60, 0.1 + 0.2, 1e21, -5e-324, 2 ** -44, 0];
+    const result = { z: new Date(0), row: new Row(), numbers, text: '"\\1.00000000000000000001', none: undefined };
+    const expected = { z: "1970-01-01T00:00:00.000Z", row: { id: 7 }, numbers, text: result.text };
+    for (const _ of [1, 2]) {
+      assert.deepEqual(Object.entries(await locks.once("plain", () => result)), Object.entries(expected));
+    }
+  });
+
+  it("values: a number from another language that would be rounded comes back as its digits", async (test) => {
+    const service = await new Servers(test).service("memory:digits");
+    const post = (operation: string, body: string) => {
+      const headers = { "content-type": "application/json", authorization: `Bearer ${service.token}` };
+      return fetch(`${service.url}/v1/once/a/${operation}`, { method: "POST", headers, body });
+    };
+    const { owner } = (await (await post("begin", "{}")).json()) as { owner: string };
+    const numbers = "[9007199254740993, -1.234567890123456789, 12.50, 1E2, 0.10000000000000001]";
+    await post("keep", `{"owner": "${owner}", "result": ${numbers}}`);
+    const result = await new Fencepost(service.url, { token: service.token }).once("a", String);
+    assert.deepEqual(result, ["9007199254740993", "-1.234567890123456789", 12.5, 100, 0.1]);
+  });
+
+  it("values: a generator is refused, and leaves its lock and its key free", async () => {
+    async function* rows() {
+      yield 1;
+    }
+    for (const work of [rows, () => rows()]) {
+      await assert.rejects(locks.withLock("rows", { waitMs: 0 }, work), { code: "invalid", message: /generator/ });
+      await assert.rejects(locks.once("rows", { waitMs: 0 }, work), { code: "invalid", message: /generator/ });
+    }
+    await assert.rejects(locks.schedule("rows", { cron: "@daily" }, rows), { message: /generator/ });
+
+    // This work has run, so it is not repeated.
+    await locks.once("rows", async () => rows());
+    await assert.rejects(locks.once("rows", String), { code: "not-kept" });
+  });
+
+  it("values: an unknown option is refused, and no error shows a value", async () => {
+    const secret = "secret" as never;
+    for (const call of [
+      () => Fencepost.open("memory:values", secret),
+      () => Fencepost.open("memory:values", { nameSpace: secret } as never),
+      () => Fencepost.open("memory:values", { fenced: true } as never),
+      () => Fencepost.open("memory:values", { takeover: secret }),
+      async () => new Fencepost("http://127.0.0.1", secret),
+      async () => new Fencepost("http://127.0.0.1", { namespace: secret } as never),
+      () => locks.lock("a", 500 as never),
+      () => locks.lock("a", AbortSignal.timeout(500) as never),
+      () => locks.lock("a", { ttl: secret } as never),
+      () => locks.withLock("a", secret, String),
+      () => locks.several(["a"], [secret] as never),
+      () => locks.campaign("a", String as never),
+    ]) {
+      await assert.rejects(call, { name: "InvalidRequestError", message: /^(?!.*secret)/ }, String(call));
+    }
+    for (const none of [undefined, null, false]) await (await locks.lock("a", none as never)).release();
+  });
+
+  it("values: a lease can be destructured and spread, also without a fence", async (test) => {
+    const servers = new Servers(test);
+    const { url } = await servers.redis();
+    const observer = await servers.service(url);
+    await using plain = await Fencepost.open(url);
+    const copy = { ...(await plain.lock("a", { ttlMs: 6000 })), user: "ann" };
+    copy.check();
+    await Promise.all([once(copy.signal, "abort"), ask(observer, "/break", "a", {})]);
+    assert.throws(copy.check, { name: "LeaseLostError" });
+    await copy.release();
+
+    for (const _ of [1, 2]) {
+      const lease = await locks.campaign("a", { waitMs: 0 });
+      await using leader = { ...lease };
+      await using several = { ...(await locks.several(["b", "c"], { waitMs: 0 })) };
+      const { fence, check, signal } = several;
+      check();
+      assert.deepEqual([leader.fence, leader.term, typeof fence("b")], [lease.fence, lease.term, "bigint"]);
+      assert(!signal.aborted);
+    }
+  });
+});

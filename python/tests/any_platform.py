@@ -61,6 +61,7 @@ else:
         assert job.returncode == code
 
     def test_a_keeper_holds_the_lock_until_its_script_ends(tmp_path: Path) -> None:
-        script = ["/bin/sh", "-c", '"$@" acquire a && "$@" acquire --wait 0s a; exit $?', "sh", *COMMAND]
+        twice = '"$@" acquire --for-pid $$ a && "$@" acquire --for-pid $$ --wait 0s a; exit $?'
+        script = ["/bin/sh", "-c", twice, "sh", *COMMAND]
         assert subprocess.run(script, env={**os.environ, "FENCEPOST_STORE": f"file:{tmp_path}"}).returncode == 75
         fencepost.open(f"file:{tmp_path}").lock("a", wait=30).acquire().release()

@@ -146,10 +146,9 @@ pub(crate) enum Subcommand {
     /// are released within a third of the TTL, and `release` then exits with 76 for them.
     ///
     /// A background process, the renewer, keeps the lease alive until the lock is released or lost, or until the
-    /// calling process ends. Inside $(...), the caller may be a subshell that ends at once, so pass --for-pid $$ there.
-    /// The renewer ignores TERM if the caller is in its control group, such as a systemd unit, so a stopped script
-    /// keeps its lock while it cleans up. For any other caller, and with --detach, TERM releases the lock. If `acquire`
-    /// cannot print the owner token, it releases the lock again.
+    /// process of --for-pid ends. The renewer ignores TERM if that process is in its control group, such as a systemd
+    /// unit, so a stopped script keeps its lock while it cleans up. Otherwise, and with --detach, TERM releases the
+    /// lock. If `acquire` cannot print the owner token, it releases the lock again.
     #[command(after_help = "Example: grant=$(fencepost acquire backup --for-pid $$) || exit; owner=${grant%% *}")]
     Acquire(acquire::Acquire),
     /// Renew a lock taken with `acquire`, so that its lease lasts for --ttl from now
@@ -299,7 +298,7 @@ impl Subcommand {
             Self::Elect(elect) => elect.refusal(),
             Self::Acquire(acquire) => {
                 acquire.wanted.sort();
-                acquire.wanted.refusal().or_else(|| acquire.lease_flags.refusal())
+                acquire.refusal()
             }
             _ => None,
         };

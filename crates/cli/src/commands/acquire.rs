@@ -1,6 +1,11 @@
 //! `acquire`: a lock for a script, with its renewer in the background.
 //!
 //! This file is the process that the script waits for, which prints the grant. [`start`] starts the [`renewer`].
+//!
+//! # Design
+//!
+//! **The caller says how long the lock lasts.** Rejected: until the parent process ends. In `$(…)`, in a pipeline or
+//! under `timeout`, that parent ends at once, and which forms have such a parent differs between shells.
 
 mod renewer;
 mod start;
@@ -31,7 +36,7 @@ use crate::{
     acquiring::{any_lease::GrantInfo, connection, wait_timeout::WaitTimeout},
     arguments::Global,
     os::{
-        Process, program_of,
+        Process,
         signals::{self, Signals},
     },
     output::{
@@ -49,10 +54,10 @@ pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
         return runtime::run(global, take_without_renewer(global, &args, wait_timeout));
     }
 
-    let renewer = |caller_id| Renewer { global, args: &args, wait_timeout, caller_id };
-    if let Some((channel, caller_id)) = start::restarted() {
-        if let (Ok(channel), Ok(caller)) = (channel, caller_id.map(open_caller).transpose()) {
-            let _ = catch_unwind(AssertUnwindSafe(|| renewer(caller_id).run(channel, caller)));
+    let renewer = Renewer { global, args: &args, wait_timeout };
+    if let Some(channel) = start::restarted() {
+        if let (Ok(channel), Ok(caller)) = (channel, args.for_pid.map(open_caller).transpose()) {
+            let _ = catch_unwind(AssertUnwindSafe(|| renewer.run(channel, caller)));
         }
         // Only the parent prints a result. It reports that the renewer has ended.
         std::process::exit(exit::INTERNAL.into());
@@ -65,48 +70,28 @@ pub(crate) fn acquire(global: &Global, args: Acquire) -> Ending {
         );
     }
 
-    let caller_id = (!args.detach).then(|| args.for_pid.unwrap_or_else(|| Pid::as_raw(rustix::process::getppid())));
-    let caller = match caller_id.map(open_caller).transpose() {
+    let caller = match args.for_pid.map(open_caller).transpose() {
         Ok(caller) => caller,
         Err(ending) => return ending,
     };
-    if !args.detach && args.for_pid.is_none() && global.warns() {
-        warn_of_wrapper();
-    }
-
-    match start::start(caller_id) {
+    match start::start() {
         Err(error) => Ending::internal(format!("cannot start the renewer process: {error}")),
         Ok(Role::Parent(channel)) => await_renewer(global, &args, &channel),
-        Ok(Role::Renewer(channel)) => renewer(caller_id).run(channel, caller),
+        Ok(Role::Renewer(channel)) => renewer.run(channel, caller),
     }
 }
 
-/// Opens the process whose end makes the renewer release the lock: that of `--for-pid`, or else the caller. `id` is 0
-/// if the process is in another pid namespace.
+/// Opens the process of `--for-pid`, whose end makes the renewer release the lock.
 fn open_caller(id: i32) -> Result<Process, Ending> {
-    let pid = Pid::from_raw(id);
-    let opened = pid.ok_or(rustix::io::Errno::SRCH).and_then(|pid| {
+    let opened = Pid::from_raw(id).ok_or(rustix::io::Errno::SRCH).and_then(|pid| {
         // Open it before the claim, so that the renewer also notices a caller that ends during the wait.
         let process = Process::open(pid)?;
         // A process can be opened after its end, until its parent has asked for its exit code.
         if process.ends_within(Duration::ZERO) { Err(rustix::io::Errno::SRCH) } else { Ok(process) }
     });
     opened.map_err(|error| {
-        let whom = pid.map_or_else(|| "the caller".into(), |pid| format!("process {}", pid.as_raw_pid()));
-        Ending::usage(format!("cannot watch {whom}: {error}; name another process with --for-pid, or use --detach"))
+        Ending::usage(format!("cannot watch process {id}: {error}; name another one with --for-pid, or use --detach"))
     })
-}
-
-/// Warns if the caller is a program that ends as soon as `acquire` does, since the lock ends with it.
-fn warn_of_wrapper() {
-    const WRAPPERS: [&str; 8] = ["chronic", "flock", "gtimeout", "runuser", "sudo", "time", "timeout", "xargs"];
-    let caller = rustix::process::getppid().and_then(program_of);
-    if let Some(wrapper) = caller.filter(|program| WRAPPERS.contains(&program.as_str())) {
-        exit::say(&format!(
-            "the lock is held only until `{wrapper}` ends, which is right after this command; \
-             add --for-pid $$ to hold it for your script"
-        ));
-    }
 }
 
 async fn take_without_renewer(global: &Global, args: &Acquire, wait_timeout: WaitTimeout) -> Result<Ending, Ending> {

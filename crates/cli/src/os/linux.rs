@@ -128,7 +128,7 @@ fn timespec(span: Duration) -> Timespec {
 }
 
 /// The name of the program that a process runs.
-pub(crate) fn program_of(process: Pid) -> Option<String> {
+fn program_of(process: Pid) -> Option<String> {
     let name = std::fs::read_to_string(format!("/proc/{}/comm", process.as_raw_pid())).ok()?;
     Some(name.trim_end().to_owned())
 }

@@ -92,9 +92,3 @@ impl Timer {
         poll(&mut watched, Some(&Timespec { tv_sec: 0, tv_nsec: span.subsec_nanos().into() }))
     }
 }
-
-pub(crate) fn program_of(process: Pid) -> Option<String> {
-    let pid = process.as_raw_pid().to_string();
-    let listed = std::process::Command::new("/bin/ps").args(["-o", "comm=", "-p", &pid]).output().ok()?;
-    String::from_utf8_lossy(&listed.stdout).trim_end().rsplit('/').next().map(str::to_owned)
-}

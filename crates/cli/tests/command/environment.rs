@@ -40,13 +40,13 @@ fn a_store_in_the_place_of_a_lock_is_refused_and_so_is_the_memory_store() {
     let world = World::new();
     for (call, code) in [
         ("$FENCEPOST run redis://:hunter2@127.0.0.1 a -- true", 64),
-        ("$FENCEPOST acquire file:/var/lib/locks a --for-pid $$", 64),
+        ("$FENCEPOST acquire file:/var/lib/locks a --for-pid 1", 64),
         ("env -u FENCEPOST_STORE $FENCEPOST run redis://127.0.0.1 -- true", 64),
         ("$FENCEPOST run redis://127.0.0.1 -- true", 0),
         ("$FENCEPOST --store $FENCEPOST_STORE run redis://127.0.0.1 a -- true", 0),
         ("$FENCEPOST run https://example.org/a a -- true", 0),
         ("$FENCEPOST --store memory:x run a -- true", 64),
-        ("$FENCEPOST --store memory:x acquire a --for-pid $$", 64),
+        ("$FENCEPOST --store memory:x acquire a --for-pid 1", 64),
         ("echo '@yearly true' | $FENCEPOST --store memory:x cron /dev/stdin", 64),
     ] {
         let Finished { code: actual, stderr, .. } = world.shell(call);

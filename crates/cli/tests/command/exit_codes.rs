@@ -68,7 +68,7 @@ fn bad_input_gets_one_line_and_64() {
         &["run", "--label", "nothing", "a", "--", "true"],
         &["run", "--label", "a=1", "--label", "a=2", "a", "--", "true"],
         &[&["run"], &many[..], &["a", "--", "true"]].concat(),
-        &["acquire", "--label", "a=1", "--label", "a=2", "a"],
+        &["acquire", "--for-pid=1", "--label", "a=1", "--label", "a=2", "a"],
         &["--store", "", "run", "a", "--", "true"],
         &["run", "--on-lost", "perhaps", "a", "--", "true"],
         &["run", "--busy-code", "256", "a", "--", "true"],
@@ -391,7 +391,7 @@ fn a_key_that_is_too_long_is_called_a_key() {
 #[ignore = "timed"]
 fn too_few_open_files_end_in_a_documented_code() {
     let world = World::new();
-    let subcommands = ["run --json --wait 0s a -- true", "acquire --json --wait 0s --ttl 1s b"];
+    let subcommands = ["run --json --wait 0s a -- true", "acquire --for-pid 1 --json --wait 0s --ttl 1s b"];
     for (limit, subcommand) in (5..24).flat_map(|limit| subcommands.map(|subcommand| (limit, subcommand))) {
         let Finished { code, stderr, .. } =
             world.shell(&format!("exec prlimit --nofile={limit} $FENCEPOST {subcommand}"));

@@ -89,7 +89,7 @@ fn a_long_wait_names_the_holder_unless_that_does_the_work_of_this_call() {
     let mut warned = [
         (&["run", "job", "--", "true"][..], &holders[0]),
         (&["run", "--once-per", "10ms", "hung", "--", "true"], &holders[2]),
-        (&["acquire", "job"], &holders[0]),
+        (&["acquire", "--for-pid=1", "job"], &holders[0]),
         (&["elect", "job", "--", "true"], &holders[0]),
         (&["once", "key", "--", "sh", "-c", "echo held; exec sleep 1000"], &once),
     ]

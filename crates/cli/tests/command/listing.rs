@@ -38,7 +38,7 @@ async fn a_holder_with_a_huge_label_is_listed_and_makes_its_lock_busy() {
     let locks = fencepost::Locks::open(&world.store).await.unwrap().for_efficiency();
     let _held = locks.lock("a").label("job", "x".repeat(70_000)).attempt().await.unwrap();
     assert_eq!(world.finish(&["ls"]).code, 0);
-    assert_eq!(world.finish(&["acquire", "--wait", "0s", "a"]).code, 75);
+    assert_eq!(world.finish(&["acquire", "--for-pid=1", "--wait", "0s", "a"]).code, 75);
 }
 
 /// A program that merges stdout and stderr must get exactly one JSON value.

@@ -4,7 +4,7 @@ use crate::world::{LONG, Running, World, ends_within, eventually, finish};
 
 /// Acquires a lock for the test process, so that the lock lasts until it is released.
 fn acquire(world: &World, name: &str) -> (String, String) {
-    let finished = world.finish(&["acquire", name]).with_code(0);
+    let finished = world.finish(&["acquire", name, "--for-pid", &std::process::id().to_string()]).with_code(0);
     let (owner, fence) = finished.stdout.trim_end().split_once(' ').expect("an owner and a fence");
     (owner.to_owned(), fence.to_owned())
 }
@@ -61,7 +61,7 @@ fn term_makes_the_renewer_of_a_detached_lock_release_it() {
 #[ignore = "timed"]
 fn the_lock_goes_with_the_script_that_took_it() {
     let world = World::new();
-    let mut script = world.program("sh", &["-c", "$FENCEPOST acquire a --json; read x; :"]);
+    let mut script = world.program("sh", &["-c", "$FENCEPOST acquire a --for-pid $$ --json; read x; :"]);
     let mut running = Running::of(script.stdin(std::process::Stdio::piped()));
     let granted: serde_json::Value = serde_json::from_str(&running.line()).unwrap();
     assert!(granted["owner"].is_string() && granted["fence"].is_u64(), "{granted}");
@@ -93,7 +93,7 @@ fn a_grant_that_could_not_be_printed_is_released() {
     let world = World::new();
     let (_server, redis) = World::on_redis(&[]);
     let ways: [(&World, &[&str]); 4] =
-        [(&world, &[]), (&world, &["--detach"]), (&redis, &["--detach"]), (&redis, &["--no-keep"])];
+        [(&world, &["--for-pid=1"]), (&world, &["--detach"]), (&redis, &["--detach"]), (&redis, &["--no-keep"])];
     for (world, flags) in ways {
         for unread in [true, false] {
             let mut command = world.command(&[&["acquire", "a"], flags].concat());
@@ -130,15 +130,15 @@ fn a_detached_lock_needs_a_reader_for_its_owner_token() {
 fn acquire_waits_and_reports_busy_like_run() {
     let world = World::new();
     let (owner, _) = acquire(&world, "a");
-    let busy = world.finish(&["acquire", "--wait", "0s", "a"]);
+    let busy = world.finish(&["acquire", "--for-pid=1", "--wait", "0s", "a"]);
     assert_eq!((busy.code, busy.stdout.as_str(), busy.stderr.lines().count()), (75, "", 1), "{}", busy.stderr);
-    let waiting = world.start(&["acquire", "a"]);
+    let waiting = world.start(&["acquire", "a", "--for-pid", &std::process::id().to_string()]);
     world.await_waiters("a", 1);
     // A signal ends `acquire`, for example from the terminal. Its renewer then leaves the queue.
     waiting.signal(Signal::INT);
     waiting.ended();
     world.await_waiters("a", 0);
-    let waiting = world.start(&["acquire", "a"]);
+    let waiting = world.start(&["acquire", "a", "--for-pid", &std::process::id().to_string()]);
     world.await_waiters("a", 1);
     assert_eq!(world.finish(&["release", "a", "--owner", &owner]).code, 0);
     let finished = waiting.ended();
@@ -191,11 +191,19 @@ fn a_renewer_waits_no_longer_than_its_process_lives() {
 }
 
 #[test]
-fn a_caller_that_ends_with_acquire_gets_a_warning() {
+fn the_lock_outlasts_every_form_of_the_call_or_is_refused() {
     let world = World::new();
-    let wrapped = world.shell("timeout 60 $FENCEPOST acquire a").with_code(0);
-    assert!(wrapped.stderr.contains("until `timeout` ends"), "{}", wrapped.stderr);
-    assert_eq!(world.shell("timeout 60 $FENCEPOST acquire b --for-pid $$; true").stderr, "");
+    for form in ["t=$(CALL | cut -c1)", "t=$(CALL || exit 1)", "f() { CALL; }; t=$(f)", "t=$(timeout 60 CALL)"] {
+        let script = |flags| {
+            let call = form.replace("CALL", &format!("$FENCEPOST -q acquire a {flags}"));
+            world.shell(&format!("{call}; echo $t; $FENCEPOST -q run --wait 0s a -- true; exit $?"))
+        };
+        let bare = script("");
+        assert!(bare.stdout == "\n" && bare.stderr.contains("add `--for-pid $$`"), "{form}: {}", bare.stderr);
+        script("--for-pid $$").with_code(75);
+        world.await_free("a");
+    }
+    world.shell("exec $FENCEPOST acquire a --for-pid $$").with_code(64);
 }
 
 #[test]
@@ -226,10 +234,10 @@ fn no_error_shows_an_owner_token() {
 #[test]
 fn a_script_learns_why_its_lock_was_broken() {
     let world = World::new();
-    let grant = world.finish(&["acquire", "a"]).with_code(0).stdout;
+    let (owner, _) = acquire(&world, "a");
     world.finish(&["break", "a", "--reason", "hangs on NFS"]).with_code(0);
     for subcommand in ["check", "renew", "release"] {
-        let stderr = world.finish(&[subcommand, "a", "--owner", &grant[..40]]).with_code(76).stderr;
+        let stderr = world.finish(&[subcommand, "a", "--owner", &owner]).with_code(76).stderr;
         assert!(stderr.contains("hangs on NFS"), "{stderr}");
     }
 }

@@ -310,8 +310,9 @@ fn observers_see_each_leader(world: &World) {
 
 /// O2: one line of a script takes the lock, and only a line with the owner token can release it.
 fn o2_a_script_acquires_and_releases_by_the_owner_token(world: &World) {
+    let caller = &format!("--for-pid={}", std::process::id());
     let acquire = |flags: &[&str]| -> Vec<Vec<String>> {
-        let finished = world.finish(&[&["acquire"], flags].concat());
+        let finished = world.finish(&[&["acquire", caller], flags].concat());
         assert_eq!(finished.code, 0, "{flags:?}: {}", finished.stderr);
         finished.stdout.lines().map(|line| line.split(' ').map(str::to_owned).collect()).collect()
     };
@@ -337,7 +338,7 @@ fn o2_a_script_acquires_and_releases_by_the_owner_token(world: &World) {
 
     let readers = [&["--shared", "x"][..], &["--shared", "--wait", "5s", "x"]].map(acquire);
     assert_eq!(world.who("x")["holders"].as_array().map(Vec::len), Some(2));
-    assert_eq!(world.finish(&["acquire", "--wait", "0s", "x"]).code, 75);
+    assert_eq!(world.finish(&["acquire", caller, "--wait", "0s", "x"]).code, 75);
     for reader in readers.iter().rev() {
         renew("x", &reader[0][0]);
         assert_eq!(with("check", "x", &reader[0][0]).code, 0);
@@ -347,7 +348,7 @@ fn o2_a_script_acquires_and_releases_by_the_owner_token(world: &World) {
 
     let permits = acquire(&["--permits", "2", "--of", "3", "x"]);
     assert_eq!((permits.len(), permits[0].len(), &*permits[0][2]), (1, 3, "0,1"), "{permits:?}");
-    let json = world.finish(&["--json", "acquire", "--permits", "1", "--of", "3", "x"]);
+    let json = world.finish(&["--json", "acquire", caller, "--permits", "1", "--of", "3", "x"]);
     let other: Value = serde_json::from_str(&json.stdout).unwrap();
     assert_eq!(other["slots"], json!([2]));
     for owner in [&*permits[0][0], other["owner"].as_str().unwrap()] {
@@ -356,7 +357,7 @@ fn o2_a_script_acquires_and_releases_by_the_owner_token(world: &World) {
 
     let several = acquire(&["z", "y"]);
     assert_eq!(several.len(), 2, "{several:?}");
-    let busy = world.finish(&["acquire", "--wait", "0s", "x", "y"]);
+    let busy = world.finish(&["acquire", caller, "--wait", "0s", "x", "y"]);
     assert!(busy.code == 75 && busy.stderr.contains("busy: y, one of x, y, is held by"), "{}", busy.stderr);
     assert_eq!(with("release", "y", &several[0][0]).code, 0);
     // Releasing the first lock releases all of them.

@@ -42,8 +42,6 @@ pub(super) struct Renewer<'a> {
     pub(super) global: &'a Global,
     pub(super) args: &'a Acquire,
     pub(super) wait_timeout: WaitTimeout,
-    /// The process that the lock is for, or `None` with `--detach`.
-    pub(super) caller_id: Option<i32>,
 }
 
 impl Renewer<'_> {
@@ -119,7 +117,7 @@ impl Renewer<'_> {
         leave_stdio();
         let stop = async {
             signals.next_end().await;
-            if self.caller_id.and_then(Pid::from_raw).is_some_and(is_in_our_unit) {
+            if self.args.for_pid.and_then(Pid::from_raw).is_some_and(is_in_our_unit) {
                 std::future::pending::<()>().await;
             }
         };

@@ -20,8 +20,8 @@ use crate::{
     running::wire::Channel,
 };
 
-/// The restarted program gets this as its own name, followed by the id of the process that the lock is for.
-const NAME: &str = "fencepost-renewer:";
+/// The restarted program gets this as its own name.
+const NAME: &str = "fencepost-renewer";
 
 /// The two processes, each with its end of the channel.
 pub(super) enum Role {
@@ -29,8 +29,7 @@ pub(super) enum Role {
     Renewer(Channel),
 }
 
-/// Starts a renewer that holds the lock for the process `caller`.
-pub(super) fn start(caller: Option<i32>) -> io::Result<Role> {
+pub(super) fn start() -> io::Result<Role> {
     let (near, far) = Channel::pair()?;
     if os::FORK_IS_ENOUGH {
         return Ok(match fork::fork()? {
@@ -38,16 +37,14 @@ pub(super) fn start(caller: Option<i32>) -> io::Result<Role> {
             Side::Child => Role::Renewer(far),
         });
     }
-    let name = format!("{NAME}{}", caller.map(|pid| pid.to_string()).unwrap_or_default());
     // The renewer prints nothing, so its stdout can be the channel. A password can come through stdin.
     let channel = far.as_fd().try_clone_to_owned()?;
-    Command::new(env::current_exe()?).arg0(name).args(env::args_os().skip(1)).stdout(channel).spawn()?;
+    Command::new(env::current_exe()?).arg0(NAME).args(env::args_os().skip(1)).stdout(channel).spawn()?;
     Ok(Role::Parent(near))
 }
 
-/// The channel and the caller's id, if [`start`] has started this program as a renewer.
-pub(super) fn restarted() -> Option<(io::Result<Channel>, Option<i32>)> {
-    let name = env::args_os().next().filter(|_| !os::FORK_IS_ENOUGH)?;
-    let caller = name.to_str()?.strip_prefix(NAME)?.parse().ok();
-    Some((io::stdout().as_fd().try_clone_to_owned().map(Channel::from), caller))
+/// The channel, if [`start`] has started this program as a renewer.
+pub(super) fn restarted() -> Option<io::Result<Channel>> {
+    let is_renewer = !os::FORK_IS_ENOUGH && env::args_os().next().is_some_and(|name| name == NAME);
+    is_renewer.then(|| io::stdout().as_fd().try_clone_to_owned().map(Channel::from))
 }

@@ -28,8 +28,8 @@ pub(crate) struct Acquire {
     pub(crate) no_keep: bool,
     /// Hold the lock until this process exits
     ///
-    /// By default, the lock lasts as long as the process that called `acquire`. Inside $(...), that can be a subshell
-    /// that exits at once, so pass `--for-pid $$` there.
+    /// In a shell script, pass `--for-pid $$`, so that the lock ends with the script at the latest. `acquire` needs this
+    /// flag, --detach or --no-keep, because it cannot tell a script from a subshell that exits at once.
     #[arg(long, value_name = "PID", conflicts_with = "detach", value_parser = clap::value_parser!(i32).range(1..))]
     pub(crate) for_pid: Option<i32>,
     /// Keep the lock after the calling process has exited
@@ -40,6 +40,24 @@ pub(crate) struct Acquire {
     pub(crate) detach: bool,
     #[command(flatten)]
     pub(crate) wanted: Wanted,
+}
+
+impl Acquire {
+    pub(crate) fn refusal(&self) -> Option<String> {
+        let refusal = match self.for_pid {
+            None if !self.detach && !self.no_keep => Some(
+                "`acquire` needs to know how long to hold the lock; add `--for-pid $$` to hold it until your script \
+                 ends, or --detach or --no-keep if another process will release it",
+            ),
+            // A shell can replace itself with the last command of `sh -c`.
+            Some(pid) if u32::try_from(pid) == Ok(std::process::id()) => Some(
+                "--for-pid names `fencepost` itself, so the lock would end at once; do the work in the same shell \
+                 after `acquire`, or use --detach",
+            ),
+            _ => None,
+        };
+        self.wanted.refusal().or_else(|| self.lease_flags.refusal()).or(refusal.map(str::to_owned))
+    }
 }
 
 pub(super) async fn attempt(

@@ -122,7 +122,7 @@ impl Tree {
     fn spares(&self, process: Pid) -> bool {
         let own_session = || stat(rustix::process::getpid()).map(|own| own.session);
         !self.spared.is_empty()
-            && os::program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
+            && super::program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
             && stat(process).is_some_and(|stat| !stat.has_ended && Some(stat.session) != own_session())
     }
 }

@@ -224,7 +224,7 @@ impl<P: Purpose> Locks<P> {
         Lease { lease, driver: self.driver, clock: self.locks.clock().clone() }
     }
 
-    /// Shuts down this client and releases its locks, like [`fencepost::Locks::close`](crate::Locks::close).
+    /// Shuts down this client after its work has finished, like [`fencepost::Locks::close`](crate::Locks::close).
     pub fn close(&self) {
         self.wait(self.locks.close());
     }

@@ -1,6 +1,7 @@
 //! One client: a store, its watchdog and its cleaner, shared by all clones of a `Locks` and all its leases.
 
 pub(crate) mod cleaner;
+mod closing;
 mod ignored;
 pub(crate) mod late_claims;
 pub(crate) mod spawned;
@@ -19,7 +20,7 @@ use std::{
 
 use fencepost_core::{
     claim::{Claim, Claimant, Holding},
-    clock::{self, Clock},
+    clock::Clock,
     error::{Error, ErrorKind, Operation},
     limits::Ttl,
     mutex::Mutex,
@@ -43,11 +44,6 @@ use crate::{
     os::{claim_list, descendants},
     outage::LastWarning,
 };
-
-/// How long [`Client::close`] waits for the locks to be released.
-const RELEASE_WITHIN: Duration = Duration::from_secs(4);
-/// How long the store may take to close after that.
-const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -78,6 +74,9 @@ pub(crate) struct Client {
     /// The values of [`shared`](Self::shared).
     shared: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
     pub(crate) outage_warning: LastWarning,
+    /// Whether the program takes its locks for other processes, and knows when their work has ended.
+    pub(crate) serves_other_processes: AtomicBool,
+    closing: SetOnce<()>,
     closed: SetOnce<()>,
 }
 
@@ -120,6 +119,8 @@ impl Client {
             lookouts: PerLock::default(),
             shared: Mutex::default(),
             outage_warning: LastWarning::default(),
+            serves_other_processes: AtomicBool::new(false),
+            closing: SetOnce::new(),
             closed: SetOnce::new(),
         }))
     }
@@ -175,26 +176,19 @@ impl Client {
         self.cleaner.release(Arc::new(claim), LastRequest::Answered);
     }
 
-    /// Completes when the client is closed. Cancel safe.
+    /// Completes when the client begins to close, which ends every wait. Cancel safe.
+    pub(crate) async fn closing(&self) -> Error {
+        closed_after(&self.closing).await
+    }
+
+    /// Completes when running work has had its time, and may no longer use the store either. Cancel safe.
     pub(crate) async fn closed(&self) -> Error {
-        self.closed.wait().await;
-        Error::new(ErrorKind::Closed, Operation::Claim, "this program has closed its connection to the store")
-            .advise("open the store again")
+        closed_after(&self.closed).await
     }
+}
 
-    pub(crate) async fn close(&self, stop_timeout: Duration) {
-        self.spawned.finish(&*self.clock, stop_timeout).await;
-
-        let _ = self.closed.set(()); // it may be closed already
-        self.watchdog.close();
-        if clock::within(&*self.clock, RELEASE_WITHIN, self.cleaner.idle()).await.is_none() {
-            tracing::warn!("the client closed before it could release every lock; the rest expire after their TTL");
-        } else if let Some(claim_list) = &self.claim_list {
-            claim_list.close();
-        }
-        // Also after the time limit. Otherwise the cleaner would go on trying on connections that nobody closes.
-        if clock::within(&*self.clock, CLOSE_WITHIN, self.store.close()).await.is_none() {
-            tracing::warn!("the connections to the store did not close in time");
-        }
-    }
+async fn closed_after(step: &SetOnce<()>) -> Error {
+    step.wait().await;
+    Error::new(ErrorKind::Closed, Operation::Claim, "this program has closed its connection to the store")
+        .advise("open the store again")
 }

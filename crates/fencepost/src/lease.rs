@@ -286,6 +286,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             let message = "this program has released the lease, or is releasing it";
             return Err(self.held.error(ErrorKind::Closed, Operation::Run, message).not_applied());
         }
+        self.held.state.note_use();
         self.held.check()
     }
 
@@ -508,6 +509,7 @@ impl<P, H> Drop for Lease<P, H> {
         // A lost lease needs no release from here: the watchdog sends one, at the latest when it forgets it (L3).
         let lost = self.release_state == ReleaseState::NotStarted && self.held.state.loss().is_some();
         if self.release_state != ReleaseState::Done && !lost {
+            let _pending = self.held.client.cleaner.begin(); // or a client that closes could miss the release
             self.held.client.watchdog.forget(self.held.state.claim.owner());
             self.held.state.report_drop();
             self.held.client.cleaner.release(self.held.state.claim.clone(), LastRequest::Answered);

@@ -24,7 +24,7 @@ use crate::{
     barrier::{Barrier, Latch},
     breaks::Breaks,
     cell::Cell,
-    client::{Client, spawned::STOP_TIMEOUT},
+    client::{Client, watchdog::Worker},
     election::Election,
     jobs::Jobs,
     lock::{AnyMode, Reentrant, RwLock, SeveralRequest},
@@ -277,10 +277,12 @@ impl<P: Purpose> Locks<P> {
     }
 
     /// For a program that takes locks for processes which can outlive it: turns takeover off where that has an effect.
-    /// It also turns the gauges of elections off, since this process is not the one that leads.
+    /// It also turns the gauges of elections off, since this process is not the one that leads, and makes `close` release
+    /// all locks at once.
     #[doc(hidden)]
     pub fn for_other_processes(self) -> Self {
         self.client.shared::<ClientMetrics>().elections.turn_off();
+        self.client.serves_other_processes.store(true, Ordering::Relaxed);
         if self.capabilities().expires { self.without_takeover() } else { self }
     }
 
@@ -299,32 +301,41 @@ impl<P: Purpose> Locks<P> {
         &self.client.clock
     }
 
-    /// Shuts down this client and all its clones, and releases their locks.
+    /// Shuts down this client and all its clones, after letting their running work finish.
     ///
     /// Call this before your program exits. Dropping a lease only starts its release in the background, so a program
     /// that exits right away can leave the lock held for its whole TTL.
     ///
-    /// The call first waits up to 20 s for work that [`Once::spawn`] has started. It does not wait for any other work,
-    /// so let that finish before you close: every remaining lease is lost with the reason [`Closed`]. The client then
-    /// releases its locks, leaves all queues and closes its connections. That takes at most five seconds, and a lock
-    /// that could not be released in that time expires after its TTL.
+    /// The call first waits up to 20 s for the work of [`Once::spawn`]. From then on, waiting and new requests fail with
+    /// [`ErrorKind::Closed`], and leaders, scheduled runs and shards are stopped. Leases that the calling task or thread
+    /// holds itself are released at once, unless a `run` or `lost` is watching them.
+    ///
+    /// All other work under a lock gets 10 s to finish, within those 20 s. After that, its lease is lost with the reason
+    /// [`Closed`], but the lock stays held until the guard is dropped or the TTL runs out. Releasing the locks and
+    /// closing the connections takes at most five more seconds.
     ///
     /// # Cancel safety
-    /// If you drop the future while it is waiting for spawned work, the client stays open but accepts no more such
-    /// work. If there is no spawned work, the leases are lost as soon as the future is first polled, and the client
-    /// keeps releasing them in the background.
+    /// If you drop the future while it is waiting for work, the client accepts no more such work, but goes on renewing
+    /// its leases. Call it again to finish.
     ///
     /// [`Closed`]: fencepost_core::claim::LossReason::Closed
     pub async fn close(&self) {
-        self.client.close(STOP_TIMEOUT).await;
+        self.client.close(Some(Worker::current()), None).await;
     }
 
-    /// Like [`close`](Locks::close), but waits up to `stop_timeout` instead of 20 s for the work of [`Once::spawn`].
+    /// Like [`close`](Locks::close), but gives all running work `stop_timeout` to finish.
     ///
     /// # Cancel safety
     /// The same as for `close`.
     pub async fn close_with_timeout(&self, stop_timeout: Duration) {
-        self.client.close(stop_timeout).await;
+        self.client.close(Some(Worker::current()), Some(stop_timeout)).await;
+    }
+
+    /// For Python, which [assigns](crate::any::AnyWatcher::assign) its leases to its own threads and tasks: closes for
+    /// that `worker`, or with `None`, releases every lock at once.
+    #[doc(hidden)]
+    pub async fn close_as(&self, worker: Option<usize>, stop_timeout: Option<Duration>) {
+        self.client.close(worker.map(Worker::Foreign), stop_timeout).await;
     }
 }
 

@@ -219,7 +219,7 @@ impl<P: Purpose> Members<P> {
                     let pause = Duration::from_millis(there.ttl_ms).min(ttl.get()) / 8;
                     tokio::select! {
                         biased;
-                        error = client.closed() => return Err(error),
+                        error = client.closing() => return Err(error),
                         () = clock::sleep(&*client.clock, pause) => taken_by = Some(there),
                     }
                 }

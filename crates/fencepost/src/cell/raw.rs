@@ -79,7 +79,7 @@ impl RawCell {
 
         tokio::select! {
             biased;
-            error = self.client.closed() => Err(error),
+            error = self.client.closing() => Err(error),
             changed = changed => changed,
         }
     }

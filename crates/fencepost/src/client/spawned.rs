@@ -5,10 +5,6 @@ use std::time::Duration;
 use fencepost_core::clock::{self, Clock};
 use tokio::sync::watch;
 
-/// How long a client that closes waits by default. With the releases after it, that fits into the 30 s that Kubernetes
-/// gives a pod.
-pub(crate) const STOP_TIMEOUT: Duration = Duration::from_secs(20);
-
 tokio::task_local! {
     static IN_SPAWNED_WORK: ();
 }

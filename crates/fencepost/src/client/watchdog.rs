@@ -9,6 +9,7 @@
 //! sleeps for. An uncontended acquire and release hardly ever needs that. Rejected: messages to the task, as elsewhere
 //! in Fencepost. They cost two task switches for each uncontended acquire.
 
+mod closing;
 mod state;
 
 use std::{
@@ -37,7 +38,7 @@ use tokio::{
 };
 
 use self::state::ByOwner;
-pub(crate) use self::state::{Dropped, LeaseState};
+pub(crate) use self::state::{Dropped, LeaseState, Worker};
 use super::cleaner::{Cleaner, LastRequest};
 
 /// Leases renewed by one call of the store.
@@ -70,8 +71,8 @@ struct Schedule {
     early_losses: VecDeque<(Owner, LossReason)>,
     /// The grants of leases whose release has failed or was cancelled. They are released when the client closes.
     unreleased: OwnerMap<Arc<Claim>>,
-    /// Lost leases that still have the lock in one of two stores. Dropping the sender releases that lock.
-    half_lost: OwnerMap<oneshot::Sender<()>>,
+    /// Lost leases whose lock stays held while their work stops. Dropping the sender releases it.
+    stopping: OwnerMap<(Arc<LeaseState>, oneshot::Sender<()>)>,
     closed: bool,
 }
 
@@ -147,7 +148,7 @@ impl Watchdog {
     pub(crate) fn forget(&self, owner: &Owner) -> bool {
         let mut schedule = self.0.schedule.lock();
         schedule.unreleased.remove(owner);
-        schedule.half_lost.remove(owner);
+        schedule.stopping.remove(owner);
         let was_held = schedule.remove(owner).is_some();
         self.0.reporter.set_has_leases(!schedule.leases.is_empty());
         was_held
@@ -172,16 +173,6 @@ impl Watchdog {
     /// Applies the reply to a renewal that the holder sent itself.
     pub(crate) fn note_manual_renewal(&self, owner: &Owner, answer: Renewal) {
         self.0.advance(&mut self.0.schedule.lock(), *owner, Event::Answered(Some(answer)));
-    }
-
-    pub(crate) fn close(&self) {
-        let mut schedule = self.0.schedule.lock();
-        schedule.closed = true;
-        self.0.advance_all(&mut schedule, Event::Revoked(LossReason::Closed));
-        schedule.half_lost.clear();
-        schedule.unreleased.drain().for_each(|(_, claim)| self.0.cleaner.release(claim, LastRequest::Answered));
-        drop(schedule);
-        self.0.changed.notify_one();
     }
 }
 
@@ -294,7 +285,7 @@ impl Inner {
         let action = state.machine.lock().on(self.clock.now(), event, jitter());
         if let Action::Lose(reason) = action {
             state.report_loss(reason);
-            self.release_lost(schedule, state.claim.clone(), deadline);
+            self.release_lost(schedule, state, deadline);
         } else {
             schedule.insert(&state, &self.changed);
         }
@@ -302,14 +293,19 @@ impl Inner {
     }
 
     /// Releases the remains of a lost lease (L3). During a move between two stores, one of them may still have the
-    /// lock, which keeps others out while the work runs on. So that release waits until the lease is forgotten or would
-    /// have ended.
-    fn release_lost(&self, schedule: &mut Schedule, claim: Arc<Claim>, deadline: Option<Moment>) {
+    /// lock, which keeps others out while the work runs on. So that release waits for the work.
+    fn release_lost(&self, schedule: &mut Schedule, state: Arc<LeaseState>, deadline: Option<Moment>) {
         if schedule.closed || !self.store.capabilities().partial_losses {
-            return self.cleaner.release(claim, LastRequest::Answered);
+            return self.cleaner.release(state.claim.clone(), LastRequest::Answered);
         }
+        self.release_after_work(schedule, state, deadline);
+    }
+
+    /// Releases a lost lease once it is forgotten or would have ended.
+    fn release_after_work(&self, schedule: &mut Schedule, state: Arc<LeaseState>, deadline: Option<Moment>) {
+        let claim = state.claim.clone();
         let (keep, forgotten) = oneshot::channel();
-        schedule.half_lost.insert(*claim.owner(), keep);
+        schedule.stopping.insert(*claim.owner(), (state, keep));
         let left = deadline.map_or(claim.ttl.get(), |deadline| deadline.since(self.clock.now()));
         let clock = self.clock.clone();
         let cleaner = self.cleaner.clone();

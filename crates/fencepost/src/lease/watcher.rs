@@ -69,6 +69,7 @@ impl LeaseWatcher {
     /// # Cancel safety
     /// This call is cancel safe, and you can call it again.
     pub async fn lost(&self) -> LossReason {
+        let _watching = self.state.note_watching();
         // It does not rely on the watchdog's task, which ends with the runtime in which the locks were opened.
         while let Some(deadline) = self.state.deadline() {
             tokio::select! {

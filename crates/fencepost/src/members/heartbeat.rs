@@ -82,7 +82,7 @@ impl Heartbeat {
             tokio::select! {
                 biased;
                 _ = gone => {}
-                _ = client.closed() => {}
+                _ = client.closing() => {}
             }
         });
 

@@ -30,7 +30,7 @@ use super::{
     hashing::is_owner,
 };
 use crate::{
-    client::watchdog::LeaseState,
+    client::watchdog::{LeaseState, Worker},
     lease::Lease,
     request::{Attempt, LockRequest},
 };
@@ -205,7 +205,7 @@ impl<P: Purpose> Shards<'_, P> {
                     }
                 }
                 () = self.member.changed(&seen) => continue,
-                error = client.closed() => Some(error),
+                error = client.closing() => Some(error),
             };
 
             match error {
@@ -254,7 +254,7 @@ impl<P: Purpose> Shards<'_, P> {
             tokio::select! {
                 biased;
                 _ = unwanted => {}
-                _ = client.closed() => {}
+                _ = client.closing() => client.watchdog.stop(&owner), // the work on a shard has no end
                 () = ending::watch(&client, &state, report) => {}
             }
         });
@@ -298,6 +298,7 @@ impl<P: Purpose> Shards<'_, P> {
         let (mut sender, receiver) = oneshot::channel();
         let answer_sender = self.answer_sender.clone();
         self.requested.insert(shard, receiver);
+        let worker = Worker::current();
         // The request needs a task, because nobody polls it between two calls of `next`, and it could then block a
         // connection that the renewals need.
         locks.client().cleaner.run(async move {
@@ -305,6 +306,9 @@ impl<P: Purpose> Shards<'_, P> {
                 biased;
                 () = sender.closed() => {}
                 answer = request.attempt() => {
+                    if let Ok(Attempt::Acquired(lease)) = &answer {
+                        lease.state().assign(worker);
+                    }
                     // The member may not want it any more.
                     let _ = sender.send(answer).map(|()| answer_sender.send(shard));
                 }

@@ -33,7 +33,7 @@ pub(super) async fn read_within<T, F: Future<Output = Result<T, Error>>>(
         let left = || until.since(clock.now());
         tokio::select! {
             biased;
-            closed = client.closed() => return Err(closed.not_applied()),
+            closed = client.closing() => return Err(closed.not_applied()),
             () = clock::sleep(clock, outage.backoff.pause().min(left())) => {}
         }
         answer = clock::within(clock, left().saturating_add(FIRST_ANSWER_WITHIN), read()).await.unwrap_or(Err(error));

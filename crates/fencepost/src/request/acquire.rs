@@ -96,7 +96,7 @@ impl Acquire {
     async fn run(&self, wait: Wait) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
         tokio::select! {
             biased;
-            error = self.client.closed() => Err(error),
+            error = self.client.closing() => Err(error),
             outcome = self.claim_with_retries(wait) => outcome,
             span = self.waiting_time_over(wait) => self.timed_out(span),
         }

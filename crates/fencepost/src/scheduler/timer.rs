@@ -124,7 +124,7 @@ impl Timer {
         loop {
             let tick = tokio::select! {
                 biased;
-                error = settings.client.closed() => return Err(error),
+                error = settings.client.closing() => return Err(error),
                 tick = self.await_tick(&settings) => tick?,
             };
 

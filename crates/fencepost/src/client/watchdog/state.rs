@@ -5,7 +5,11 @@ use std::{
     cmp::Ordering,
     fmt::Display,
     hash::{Hash, Hasher},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    thread::{self, ThreadId},
     time::Duration,
 };
 
@@ -16,8 +20,9 @@ use fencepost_core::{
     machine::LeaseMachine,
     mutex::Mutex,
     owner::Owner,
+    presence::Presence,
 };
-use tokio::sync::Notify;
+use tokio::{sync::Notify, task};
 
 #[derive(Debug)]
 pub(crate) struct LeaseState {
@@ -25,6 +30,10 @@ pub(crate) struct LeaseState {
     /// Changes only while the schedule is locked and the lease is taken out of it, since it decides the place there.
     pub(super) machine: Mutex<LeaseMachine>,
     health: Mutex<Health>,
+    /// Who has acquired the lease, or checked it last.
+    worker: Mutex<Worker>,
+    /// How many futures of the program await its loss, as every `run` does.
+    watched_by: AtomicU32,
 }
 
 #[derive(Debug, Default)]
@@ -38,6 +47,21 @@ struct Health {
     renewal_failure: Option<Error>,
 }
 
+/// A line of execution that can work under a lease, or close the client.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Worker {
+    Task(task::Id),
+    Thread(ThreadId),
+    /// A thread or task of another language, whose calls run on any thread here.
+    Foreign(usize),
+}
+
+impl Worker {
+    pub(crate) fn current() -> Self {
+        task::try_id().map_or_else(|| Self::Thread(thread::current().id()), Self::Task)
+    }
+}
+
 /// How a guard was dropped.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Dropped {
@@ -47,7 +71,32 @@ pub(crate) enum Dropped {
 
 impl LeaseState {
     pub(super) fn of(claim: Arc<Claim>, machine: LeaseMachine) -> Arc<Self> {
-        Arc::new(Self { claim, machine: Mutex::new(machine), health: Mutex::default() })
+        let worker = Mutex::new(Worker::current());
+        Arc::new(Self { claim, machine: Mutex::new(machine), health: Mutex::default(), worker, watched_by: 0.into() })
+    }
+
+    pub(crate) fn assign(&self, worker: Worker) {
+        *self.worker.lock() = worker;
+    }
+
+    /// Follows a lease that the program has passed to the current task or thread.
+    pub(crate) fn note_use(&self) {
+        let mut worker = self.worker.lock();
+        if !matches!(*worker, Worker::Foreign(_)) {
+            *worker = Worker::current();
+        }
+    }
+
+    /// Counts as work under the lease, until the returned guard is dropped.
+    pub(crate) fn note_watching(&self) -> Presence<impl FnOnce()> {
+        self.watched_by.fetch_add(1, Relaxed);
+        Presence::until(|| _ = self.watched_by.fetch_sub(1, Relaxed))
+    }
+
+    /// Whether only `caller` works under the lease. A future that awaits the loss belongs to other work, even within the
+    /// same task. Another language uses such futures for its own purposes, so there the worker alone decides.
+    pub(super) fn belongs_to(&self, caller: Worker) -> bool {
+        *self.worker.lock() == caller && (matches!(caller, Worker::Foreign(_)) || self.watched_by.load(Relaxed) == 0)
     }
 
     /// When the lease ends unless it is renewed.
@@ -114,7 +163,7 @@ impl LeaseState {
     pub(crate) fn report_drop(&self) {
         let mut health = self.health.lock();
         if health.loss.is_none() {
-            health.dropped = Some(if std::thread::panicking() { Dropped::InPanic } else { Dropped::Normally });
+            health.dropped = Some(if thread::panicking() { Dropped::InPanic } else { Dropped::Normally });
         }
         drop(health);
         self.report_loss(LossReason::Closed);

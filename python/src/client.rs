@@ -6,21 +6,16 @@ use std::{
 };
 
 use fencepost::{
-    Attempt, Efficiency, Error, LockName, Locks, Ttl, Wait,
+    Attempt, Efficiency, Error, LockName, Locks,
+    any::{self, AnyRequest},
+    claim::Mode,
+    election::Campaign,
     fork::PerProcess,
     lock::{self, RwLock},
 };
-use pyo3::prelude::*;
+use pyo3::{intern, prelude::*, sync::PyOnceLock};
 
-use crate::{
-    call::Call,
-    errors,
-    lease::{Guard, Lease},
-    locked,
-    password::Password,
-    spans::Span,
-    store::Store,
-};
+use crate::{call::Call, errors, lease::Lease, locked, password::Password, spans::Span, store::Store};
 
 /// Locks on one store. The child of a fork opens the store again.
 #[pyclass(frozen, weakref, module = "fencepost._native")]
@@ -32,6 +27,7 @@ pub(crate) fn is_lock_name(name: &str) -> bool {
 }
 
 /// The options that all requests have.
+#[derive(Clone)]
 pub(crate) struct Options {
     pub(crate) ttl: Option<Span>,
     pub(crate) wait: Option<Span>,
@@ -48,45 +44,48 @@ impl<'py> FromPyObject<'_, 'py> for Options {
     }
 }
 
-/// Sets the options of a request. The library's requests have no common type.
-macro_rules! with_options {
-    ($request:expr, $options:expr) => {{
-        let (mut request, options): (_, crate::client::Options) = ($request, $options);
-        if let Some(ttl) = options.ttl {
-            request = request.ttl(ttl.0);
-        }
-        if let Some(wait) = options.wait {
-            request = request.wait(wait.0);
-        }
-        if let Some(limit) = options.max_hold {
-            request = request.max_hold(limit.0);
-        }
-        options.labels.into_iter().fold(request, |request, (key, value)| request.label(key, value))
-    }};
+impl From<Options> for any::Options {
+    fn from(Options { ttl, wait, max_hold, labels }: Options) -> Self {
+        let [ttl, wait, max_hold] = [ttl, wait, max_hold].map(|span| span.map(|Span(span)| span));
+        Self { ttl, wait: wait.map(Into::into), max_hold, labels }
+    }
 }
-pub(crate) use with_options;
 
-/// A call that returns a `Lease` or raises `Busy`.
-fn acquire<L, F>(
-    store: &Arc<Store>,
-    name: String,
-    mut options: Options,
-    attempt: impl FnOnce(Locks<Efficiency>, Options) -> F + Send + 'static,
-) -> Call
-where
-    L: Into<Guard> + Send + 'static,
-    F: Future<Output = Result<Attempt<L>, Error>> + Send,
-{
-    let store = store.clone();
-    let attempt = async move {
-        let locks = store.locks_within(&mut options.wait).await?;
-        let fences = locks.capabilities().fence;
-        Ok((attempt(locks, options).await?, fences, store))
-    };
-    Call::translated(attempt, move |py, (attempt, fences, store)| match attempt {
-        Attempt::Acquired(held) => Ok(Py::new(py, Lease::new(held.into(), fences, store))?.into_any()),
-        Attempt::Busy(busy) => Err(errors::busy(py, &name, &busy)),
-    })
+/// Identifies the asyncio task that is running, or else the thread. With gevent, the thread's id is a greenlet's.
+fn worker(py: Python<'_>) -> PyResult<usize> {
+    static MODULES: PyOnceLock<[Py<PyModule>; 2]> = PyOnceLock::new();
+    let import = |name| py.import(name).map(Bound::unbind);
+    let [asyncio, threading] =
+        MODULES.get_or_try_init(py, || PyResult::Ok([import("asyncio")?, import("threading")?]))?;
+    if asyncio.call_method0(py, intern!(py, "_get_running_loop"))?.is_none(py) {
+        return threading.call_method0(py, intern!(py, "get_ident"))?.extract(py);
+    }
+    Ok(asyncio.call_method0(py, intern!(py, "current_task"))?.as_ptr().addr())
+}
+
+impl Client {
+    /// A call that returns a `Lease` or raises `Busy`.
+    fn acquire(
+        &self,
+        py: Python<'_>,
+        name: String,
+        mut options: Options,
+        request: impl FnOnce(&Locks<Efficiency>, &str) -> Result<AnyRequest, Error> + Send + 'static,
+    ) -> PyResult<Call> {
+        let (store, worker) = (self.0.clone(), worker(py)?);
+        let attempt = async move {
+            let locks = store.locks_within(&mut options.wait).await?;
+            let attempt = request(&locks, &name)?.attempt(options.into()).await?;
+            Ok((attempt, name, locks.capabilities().fence, store))
+        };
+        Ok(Call::translated(attempt, move |py, (attempt, name, fences, store)| match attempt {
+            Attempt::Acquired(held) => {
+                held.assign(worker);
+                Ok(Py::new(py, Lease::new(held, fences, store).0)?.into_any())
+            }
+            Attempt::Busy(busy) => Err(errors::busy(py, &name, &busy)),
+        }))
+    }
 }
 
 #[pymethods]
@@ -124,52 +123,51 @@ impl Client {
         self.0.directories()
     }
 
-    fn lock(&self, name: String, options: Options) -> Call {
-        acquire(&self.0, name.clone(), options, |locks, options| with_options!(locks.lock(name), options).attempt())
+    fn lock(&self, py: Python<'_>, name: String, options: Options) -> PyResult<Call> {
+        self.acquire(py, name, options, |locks, name| Ok(AnyRequest::Lock(locks.lock_in(name, Mode::Exclusive))))
     }
 
-    fn permits(&self, name: String, limit: u32, count: u32, options: Options) -> Call {
-        acquire(&self.0, name.clone(), options, move |locks, options| {
-            with_options!(locks.semaphore(name, limit).permits(count), options).attempt()
-        })
+    fn permits(&self, py: Python<'_>, name: String, limit: u32, count: u32, options: Options) -> PyResult<Call> {
+        let mode = Mode::Permits { count, of: limit };
+        self.acquire(py, name, options, move |locks, name| Ok(AnyRequest::Lock(locks.lock_in(name, mode))))
     }
 
-    fn several(&self, names: Vec<String>, options: Options) -> Call {
-        acquire(&self.0, names.join(", "), options, |locks, options| {
-            with_options!(locks.several(names), options).attempt()
-        })
+    fn several(&self, py: Python<'_>, names: Vec<String>, options: Options) -> PyResult<Call> {
+        self.acquire(py, names.join(", "), options, |locks, _| Ok(AnyRequest::Several(locks.several(names))))
     }
 
-    fn read(&self, owner: &ReadWrite, name: String, options: Options) -> Call {
+    fn read(&self, py: Python<'_>, owner: &ReadWrite, name: String, options: Options) -> PyResult<Call> {
         let owner = owner.0.clone();
-        acquire(&self.0, name.clone(), options, move |locks, options| {
-            with_options!(owner.on(&locks, || locks.read_write(name)).read(), options).attempt()
+        self.acquire(py, name, options, move |locks, name| {
+            Ok(AnyRequest::Lock(owner.on(locks, || locks.read_write(name)).read().in_any_mode()))
         })
     }
 
-    fn write(&self, owner: &ReadWrite, name: String, options: Options) -> Call {
+    fn write(&self, py: Python<'_>, owner: &ReadWrite, name: String, options: Options) -> PyResult<Call> {
         let owner = owner.0.clone();
-        acquire(&self.0, name.clone(), options, move |locks, options| {
-            with_options!(owner.on(&locks, || locks.read_write(name)).write(), options).attempt()
+        self.acquire(py, name, options, move |locks, name| {
+            Ok(AnyRequest::Lock(owner.on(locks, || locks.read_write(name)).write().in_any_mode()))
         })
     }
 
-    fn enter(&self, owner: &Reentrant, name: String, options: Options) -> Call {
+    fn enter(&self, py: Python<'_>, owner: &Reentrant, name: String, options: Options) -> PyResult<Call> {
         let owner = owner.0.clone();
-        acquire(&self.0, name.clone(), options, |locks, options| async move {
-            let ttl = options.ttl.map_or(Ttl::DEFAULT.get(), |ttl| ttl.0);
-            let wait = options.wait.map_or(Wait::Forever, |wait| wait.0.into());
-            owner.on(&locks, || locks.reentrant()).lock(&name).ttl(ttl).wait(wait).attempt().await
+        self.acquire(py, name, options, move |locks, name| {
+            Ok(AnyRequest::Entry(owner.on(locks, || locks.reentrant()).lock(name)))
         })
     }
 
-    fn campaign(&self, name: String, word: String, priority: Option<i32>, options: Options) -> Call {
-        acquire(&self.0, name.clone(), options, move |locks, options| async move {
-            let mut campaign = locks.election(name)?.campaign(word);
-            if let Some(priority) = priority {
-                campaign = campaign.priority(priority);
-            }
-            with_options!(campaign, options).attempt().await
+    fn campaign(
+        &self,
+        py: Python<'_>,
+        name: String,
+        word: String,
+        priority: Option<i32>,
+        options: Options,
+    ) -> PyResult<Call> {
+        self.acquire(py, name, options, move |locks, name| {
+            let campaign = locks.election(name)?.campaign(word);
+            Ok(AnyRequest::Campaign(priority.into_iter().fold(campaign, Campaign::priority)))
         })
     }
 
@@ -183,12 +181,14 @@ impl Client {
         })
     }
 
-    fn close(&self) -> Call {
-        let store = self.0.clone();
-        Call::new(async move {
-            store.close().await;
+    /// Releases the locks of the calling thread or task, and gives other work `stop_timeout` to finish.
+    #[pyo3(signature = (stop_timeout = None))]
+    fn close(&self, py: Python<'_>, stop_timeout: Option<Span>) -> PyResult<Call> {
+        let (store, worker) = (self.0.clone(), worker(py)?);
+        Ok(Call::new(async move {
+            store.close(Some(worker), stop_timeout.map(|Span(span)| span)).await;
             Ok(())
-        })
+        }))
     }
 }
 

@@ -76,7 +76,7 @@ pub(crate) fn end_sandbox() -> Call {
     let clients = locked(ACTIVE.get()).take().unwrap_or_default().clients;
     Call::new(async move {
         for (_, locks) in clients {
-            locks.close().await;
+            locks.close_as(None, None).await;
         }
         Ok(())
     })

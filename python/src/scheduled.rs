@@ -9,7 +9,9 @@ use std::{
 };
 
 use fencepost::{
-    Attempt, Efficiency, Error, LeaseWatcher, Locks, Wait, blocking,
+    Attempt, Efficiency, Error, LeaseWatcher, Locks, Wait,
+    any::AnyLease,
+    blocking,
     claim::Contention,
     clock::{BootClock, Clock, Moment, wall_unix_ms},
     jobs::{Outcome, RETURNED_AFTER_STOP, Recording, STOPPED},
@@ -19,10 +21,10 @@ use pyo3::{IntoPyObjectExt, prelude::*};
 
 use crate::{
     call::Call,
-    client::{Client, Options, with_options},
+    client::{Client, Options},
     errors,
     forks::Own,
-    lease::{Guard, Lease},
+    lease::Lease,
     locked,
     spans::Span,
     store::Store,
@@ -71,7 +73,7 @@ struct Run {
 
 enum Stage {
     /// The guard keeps the lock until the attempt is given back. Otherwise the next holder would count it as vanished.
-    Claimed(Arc<tokio::sync::Mutex<Guard>>),
+    Claimed(Arc<tokio::sync::Mutex<AnyLease>>),
     Started(Recording),
 }
 
@@ -162,8 +164,7 @@ async fn acquire(
     options: &Options,
     wait: Wait,
 ) -> Result<Attempt<fencepost::Lease<Efficiency>>, Error> {
-    let options = Options { labels: options.labels.clone(), ..*options };
-    with_options!(locks.lock(name), options).wait(wait).standing_by().attempt().await
+    locks.lock(name).with(options.clone().into()).wait(wait).standing_by().attempt().await
 }
 
 /// Wraps a claimed attempt for Python.
@@ -176,7 +177,7 @@ fn hand_over(
 ) -> (Lease, TickRun) {
     let watcher = lease.watcher();
     let pause = locks.clock().now().since(acquired_at);
-    let (lease, guard) = Lease::shared(lease.into(), locks.capabilities().fence, store.clone());
+    let (lease, guard) = Lease::new(lease.into(), locks.capabilities().fence, store.clone());
     (lease.after_pause(pause), TickRun::new(Run { turn, lease: watcher, stage: Stage::Claimed(guard) }))
 }
 

@@ -120,13 +120,15 @@ impl Store {
         if let Some(locks) = sandbox::stand_in(self, &self.namespace)? {
             return Ok(locks);
         }
-        if self.is_closed.get().load(Relaxed) {
-            let error =
-                Error::new(ErrorKind::Closed, Operation::Open, "this program has closed its connection to the store");
-            return Err(error.not_applied().advise("open the store again"));
-        }
         match self.locks.get().get() {
+            // While it closes, this client still serves the work that is running, and refuses the rest by itself.
             Some(locks) => Ok(locks.clone()),
+            None if self.is_closed.get().load(Relaxed) => {
+                let message = "this program has closed its connection to the store";
+                Err(Error::new(ErrorKind::Closed, Operation::Open, message)
+                    .not_applied()
+                    .advise("open the store again"))
+            }
             None => Box::pin(self.connect_in_turn(wait)).await,
         }
     }
@@ -178,13 +180,14 @@ impl Store {
         })
     }
 
-    pub(crate) async fn close(self: &Arc<Self>) {
+    /// See [`Locks::close_as`].
+    pub(crate) async fn close(self: &Arc<Self>, worker: Option<usize>, stop_timeout: Option<Duration>) {
         if let Ok(Some(locks)) = sandbox::stand_in(self, &self.namespace) {
-            return locks.close().await;
+            return locks.close_as(worker, stop_timeout).await;
         }
         self.is_closed.get().store(true, Relaxed);
         if let Some(locks) = self.locks.get().get() {
-            locks.close().await;
+            locks.close_as(worker, stop_timeout).await;
         }
     }
 
@@ -207,7 +210,7 @@ impl Drop for Store {
     fn drop(&mut self) {
         crate::forks::notice_fork();
         let Some(locks) = self.locks.get().get().cloned() else { return };
-        let Ok(closing) = blocking::spawn(async move { locks.close().await }) else { return };
+        let Ok(closing) = blocking::spawn(async move { locks.close_as(None, None).await }) else { return };
         with_open(|open| {
             open.closing.retain(|closing| !closing.is_finished());
             open.closing.push(closing);
@@ -222,7 +225,7 @@ pub(crate) fn close_all() -> Call {
     Call::new(async {
         let Open { stores, closing } = with_open(std::mem::take);
         let stores: Vec<_> = stores.iter().filter_map(Weak::upgrade).collect();
-        join_all(stores.iter().map(|store| store.close())).await;
+        join_all(stores.iter().map(|store| store.close(None, None))).await;
         join_all(closing).await;
         Ok(())
     })

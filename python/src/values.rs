@@ -19,7 +19,7 @@ use serde_json::{Value, value::RawValue};
 
 use crate::{
     call::Call,
-    client::{Client, Options, with_options},
+    client::{Client, Options},
     errors::{self, json},
     forks::Own,
     locked,
@@ -85,7 +85,7 @@ pub(crate) fn once(
         if again {
             once = once.again();
         }
-        with_options!(once, options).begin::<Box<RawValue>>().await
+        once.with(options.into()).begin::<Box<RawValue>>().await
     };
 
     Call::translated(begin, move |py, begun| match begun {

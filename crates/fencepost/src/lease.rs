@@ -81,8 +81,6 @@ pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 #[must_use = "a lease that is dropped is released"]
 pub struct Lease<P, H = Exclusive> {
     held: LeaseWatcher,
-    fence: Option<Fence>,
-    slots: Arc<[u32]>,
     release_state: ReleaseState,
     /// Lets an [`RwLock`](crate::lock::RwLock) count its readers. Boxed, since most leases have none.
     role: Option<Box<Role>>,
@@ -107,7 +105,7 @@ impl Lease<Correctness> {
     /// holders, and then send it with every write. The [`fence`](crate::fence) module shows how.
     pub fn fence(&self) -> Fence {
         // `Locks<Correctness>` exist only on stores that issue a fence with every grant.
-        self.fence.expect("a store that issues fences granted without one")
+        self.held.fence.expect("a store that issues fences granted without one")
     }
 }
 
@@ -171,7 +169,7 @@ impl Lease<Correctness, Shared> {
     /// to a reader's, because the fences of two readers are not ordered. On etcd and ZooKeeper, and after pruning, the
     /// number can also lie between the last writer's fence and the next one's.
     pub fn fence(&self) -> Option<Fence> {
-        self.fence
+        self.held.fence
     }
 }
 
@@ -181,22 +179,21 @@ impl Lease<Correctness, Counted> {
     ///
     /// Holders of different slots work at the same time, so the resource has to keep a separate fence for each slot.
     pub fn fence(&self) -> Fence {
-        self.fence.expect("a store that issues fences granted without one")
+        self.held.fence.expect("a store that issues fences granted without one")
     }
 }
 
 impl<P: Purpose, H: Hold> Lease<P, H> {
     pub(crate) fn new(client: Arc<Client>, state: Arc<LeaseState>, grant: Grant) -> Self {
-        let held = LeaseWatcher { client, state };
-        let Grant { fence, slots, .. } = grant;
-        Self { held, fence, slots, release_state: ReleaseState::NotStarted, role: None, kind: PhantomData }
+        let held = LeaseWatcher { client, state, fence: grant.fence, slots: grant.slots };
+        Self { held, release_state: ReleaseState::NotStarted, role: None, kind: PhantomData }
     }
 
     /// Returns the fence if the store issued one, for code that is generic over the purpose or the kind of lock.
     ///
     /// Elsewhere, prefer `fence`, whose type tells you what the number means.
     pub fn issued_fence(&self) -> Option<Fence> {
-        self.fence
+        self.held.fence
     }
 
     /// Returns the numbers of the semaphore permits that this lease holds, counted from 0.
@@ -204,7 +201,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// No other holder has the same number at the same time, so you can use it to pick a port or a device. The slice is
     /// empty for a plain lock.
     pub fn slots(&self) -> &[u32] {
-        &self.slots
+        &self.held.slots
     }
 
     pub(crate) fn state(&self) -> Arc<LeaseState> {
@@ -345,18 +342,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// This call is cancel safe. The store may have renewed the lease, but this client keeps the old deadline.
     pub async fn renew(&self) -> Result<Option<Duration>, Error> {
         self.check()?;
-        if self.ttl().is_none() {
-            return Ok(self.remaining());
-        }
-        let store = self.held.client.store.clone();
-        let claims = [self.held.state.claim.clone()];
-        let answer = self.held.client.home.apart(async move { store.renew(&claims).await.pop() }).await.flatten();
-        let answer = answer
-            .ok_or_else(|| self.held.error(ErrorKind::Unavailable, Operation::Renew, "the store gave no answer"))?;
-        self.held.state.note_renewal(&answer);
-        self.held.client.watchdog.note_manual_renewal(self.owner(), answer?);
-        self.check()?;
-        Ok(self.remaining())
+        self.held.renew().await
     }
 
     /// Releases the lock, and waits for the store to confirm it.
@@ -462,14 +448,7 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// The same grant as a guard of another type.
     fn retyped<T: Hold>(mut self) -> Lease<P, T> {
         let release_state = mem::replace(&mut self.release_state, ReleaseState::Done); // the new guard releases the lock
-        Lease {
-            held: self.held.clone(),
-            fence: self.fence,
-            slots: self.slots.clone(),
-            release_state,
-            role: self.role.take(),
-            kind: PhantomData,
-        }
+        Lease { held: self.held.clone(), release_state, role: self.role.take(), kind: PhantomData }
     }
 
     /// Adds the time until the lock expires to the error's advice.

@@ -212,6 +212,8 @@
 mod lease;
 mod locks;
 
+#[doc(hidden)]
+pub mod any;
 pub mod barrier;
 pub mod blocking;
 pub mod breaks;

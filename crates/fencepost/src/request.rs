@@ -18,7 +18,7 @@ pub use fencepost_core::claim::Attempt;
 pub(crate) use self::acquire::{FIRST_ANSWER_WITHIN, acquire_lease};
 use crate::{
     client::Client,
-    lease::{Exclusive, Hold, Lease, Role},
+    lease::{AnyMode, Exclusive, Hold, Lease, Role},
 };
 
 /// A request for a lock, on which you set options such as the wait timeout and the TTL.
@@ -75,6 +75,25 @@ impl Default for LeaseOptions {
     }
 }
 
+impl LeaseOptions {
+    pub(crate) fn set(&mut self, Options { ttl, wait, max_hold, labels }: Options) {
+        self.ttl = ttl.unwrap_or(self.ttl);
+        self.wait = wait.unwrap_or(self.wait);
+        self.upkeep.max_hold = max_hold.or(self.upkeep.max_hold);
+        self.labels.extend(labels);
+    }
+}
+
+/// The options that every request accepts through its method `with`. `None` keeps the request's own value.
+#[derive(Clone, Debug, Default)]
+#[expect(missing_docs, reason = "each request has a setter of the same name")]
+pub struct Options {
+    pub ttl: Option<Duration>,
+    pub wait: Option<Wait>,
+    pub max_hold: Option<Duration>,
+    pub labels: Vec<(String, String)>,
+}
+
 /// The public setters of [`LeaseOptions`], for a type with the field `options`.
 macro_rules! lease_options {
     () => {
@@ -84,6 +103,13 @@ macro_rules! lease_options {
         /// it. The exception is [`Once`](crate::once::Once), which tries only once.
         pub fn wait(mut self, limit: impl Into<Wait>) -> Self {
             self.options.wait = limit.into();
+            self
+        }
+
+        /// Sets options that are known only at run time.
+        #[doc(hidden)]
+        pub fn with(mut self, options: $crate::request::Options) -> Self {
+            self.options.set(options);
             self
         }
 
@@ -134,6 +160,13 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
     /// `None` if the request is not valid.
     pub(crate) fn name(&self) -> Option<&LockName> {
         self.want.as_ref().ok().map(|want| &want.name)
+    }
+
+    /// Erases the mode from the request's type.
+    #[doc(hidden)]
+    pub fn in_any_mode(self) -> LockRequest<P, AnyMode> {
+        let Self { client, want, options, role, is_standby, .. } = self;
+        LockRequest { client, want, options, role, is_standby, kind: PhantomData }
     }
 
     pub(crate) fn in_role(mut self, role: Role) -> Self {

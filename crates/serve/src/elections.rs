@@ -98,10 +98,7 @@ pub(crate) async fn lead(
         let Some(leadership) = leadership else { return };
         let lease = leadership.lease();
         app.leaderships.note_win(&name, *lease.owner(), Tenure::While(lease.watcher()), &**app.locks.clock());
-        hold::keep(&app, lease, Some(leadership.term()), ttl, &client).await;
-        if let Err(error) = leadership.resign().await {
-            tracing::debug!(%error, "the leadership is given up in the background");
-        }
+        hold::keep(&app, leadership.into(), ttl, &client).await;
     }))
 }
 
@@ -191,9 +188,7 @@ impl Candidate {
 
     fn campaign(&self, app: &App, request: &Request) -> Result<Campaign<Efficiency>, Problem> {
         let word = checked_value(self.word.clone())?;
-        let campaign = app.locks.election(request.name.as_str())?.campaign(word).ttl(request.ttl);
-        let campaign = request.labels.iter().fold(campaign, |campaign, (key, value)| campaign.label(*key, value));
-        let campaign = request.max_hold.into_iter().fold(campaign, Campaign::max_hold);
+        let campaign = app.locks.election(request.name.as_str())?.campaign(word).with(request.options());
         Ok(self.priority.into_iter().fold(campaign, Campaign::priority))
     }
 }

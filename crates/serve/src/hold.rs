@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use axum::response::IntoResponse;
 use fencepost::{
-    Attempt, Efficiency, Error, Fence, Lease, LockName, Wait,
+    Attempt, Efficiency, Error, Fence, LockName, Wait,
+    any::{AnyLease, AnyWatcher, Options},
     claim::{Contention, Mode},
     clock::{self, Moment},
-    lock::{AnyMode, Hold, LockRequest},
+    lock::{AnyMode, LockRequest},
 };
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -119,11 +120,8 @@ pub(crate) async fn hold(
             }
         };
 
-        let Some(mut lease) = lease else { return };
-        keep(&app, &lease, None, request.ttl, &client).await;
-        // Release only after the client has got `lost`.
-        if let Err(error) = lease.release().await {
-            tracing::debug!(%error, "the lock is released in the background");
+        if let Some(lease) = lease {
+            keep(&app, lease.into(), request.ttl, &client).await;
         }
     }))
 }
@@ -133,8 +131,8 @@ pub(crate) struct Request {
     pub(crate) name: LockName,
     mode: Mode,
     pub(crate) ttl: Duration,
-    pub(crate) max_hold: Option<Duration>,
-    pub(crate) labels: Vec<(&'static str, String)>,
+    max_hold: Option<Duration>,
+    labels: Vec<(&'static str, String)>,
 }
 
 impl Request {
@@ -157,9 +155,12 @@ impl Request {
     }
 
     pub(crate) fn of(&self, app: &App, wait: Wait) -> LockRequest<Efficiency, AnyMode> {
-        let request = app.locks.lock_in(self.name.as_str(), self.mode).ttl(self.ttl).wait(wait);
-        let request = self.max_hold.into_iter().fold(request, LockRequest::max_hold);
-        self.labels.iter().fold(request, |request, (key, value)| request.label(*key, value))
+        app.locks.lock_in(self.name.as_str(), self.mode).with(self.options()).wait(wait)
+    }
+
+    pub(crate) fn options(&self) -> Options {
+        let labels = self.labels.iter().map(|(key, value)| ((*key).to_owned(), value.clone())).collect();
+        Options { ttl: Some(self.ttl), wait: None, max_hold: self.max_hold, labels }
     }
 }
 
@@ -230,17 +231,21 @@ fn heartbeat_interval(ttl: Duration) -> Duration {
 
 /// Holds the lease until it is lost or the service stops, and sends its events to the client. If the client closes the
 /// connection, this future is dropped.
+pub(crate) async fn keep(app: &App, mut lease: AnyLease, ttl: Duration, client: &EventSender) {
+    send_events(app, &lease, ttl, client).await;
+    // Release only after the client has got `lost`.
+    if let Err(error) = lease.release().await {
+        tracing::debug!(%error, "the lock is released in the background");
+    }
+}
+
+/// Completes after the event `lost`.
 ///
 /// The library renews the lease, so this function only watches how much of it is left. `warn` sends `losing` when that
 /// falls to `warn_at`, and `held` again once it exceeds `recovered_at`. When the service begins to stop, `stop`
 /// replaces `warn` with `warn_of_stop`, and completes at the end of the grace. `heartbeats` runs beside them all along.
-pub(crate) async fn keep<H: Hold>(
-    app: &App,
-    lease: &Lease<Efficiency, H>,
-    term: Option<u64>,
-    ttl: Duration,
-    client: &EventSender,
-) {
+async fn send_events(app: &App, lease: &AnyWatcher, ttl: Duration, client: &EventSender) {
+    let (name, owner, fence) = lease.grants().next().expect("a lease has a lock");
     let clock = &**app.locks.clock();
     // The store may have granted a shorter TTL.
     let ttl = lease.remaining().map_or(ttl, |left| left.min(ttl));
@@ -254,12 +259,12 @@ pub(crate) async fn keep<H: Hold>(
     let check_every = (ttl / 100).max(Duration::from_millis(10));
 
     let held = Held {
-        name: lease.name().to_string(),
-        term,
-        term_str: term.map(|term| term.to_string()),
-        fence: lease.issued_fence().map(Fence::get),
-        fence_str: lease.issued_fence().map(|fence| fence.to_string()),
-        owner: lease.owner().to_string(),
+        name: name.to_string(),
+        term: lease.term(),
+        term_str: lease.term().map(|term| term.to_string()),
+        fence: fence.map(Fence::get),
+        fence_str: fence.map(|fence| fence.to_string()),
+        owner: owner.to_string(),
         slots: lease.slots().to_vec(),
         ttl_ms: millis(announced_ttl),
     };
@@ -324,11 +329,11 @@ pub(crate) async fn keep<H: Hold>(
         }
     };
 
-    let released = app.streams.until_released(lease.name().clone(), *lease.owner());
+    let released = app.streams.until_released(name.clone(), *owner);
     client.send("held", &held).await;
     let (reason, was_released) = tokio::select! {
         biased;
-        reason = lease.lost() => (lease.explain(reason), false),
+        (_, reason) = lease.lost() => (lease.explain(&reason), false),
         () = released => ("somebody released it by its owner token".to_owned(), true),
         () = stop => ("the service has stopped".to_owned(), false),
         never = heartbeats => never,
@@ -337,14 +342,14 @@ pub(crate) async fn keep<H: Hold>(
 
     // `broken` is a separate event, since `lost` must not wait for the store. It can also follow a release, because a
     // break with `if_holders` may release the holders by their owner tokens.
-    let entry = if was_released { app.locks.breaks().wait_for(lease.owner()).await } else { lease.broken_by().await };
+    let entry = if was_released { app.locks.breaks().wait_for(owner).await } else { lease.broken_by().await };
     if let Some(entry) = entry {
         client.send("broken", &BreakRecord::from(entry)).await;
     }
 }
 
 /// Completes when at most `span` of the lease is left, and returns how much.
-async fn lasts_at_most<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: Duration) -> Duration {
+async fn lasts_at_most(app: &App, lease: &AnyWatcher, span: Duration) -> Duration {
     loop {
         let Some(left) = lease.remaining() else { return std::future::pending().await };
         match left.checked_sub(span) {
@@ -355,12 +360,7 @@ async fn lasts_at_most<H: Hold>(app: &App, lease: &Lease<Efficiency, H>, span: D
 }
 
 /// Completes when the store has renewed a lease of which `left` was left, and returns how much is left then.
-async fn renewed<H: Hold>(
-    app: &App,
-    lease: &Lease<Efficiency, H>,
-    mut left: Duration,
-    check_every: Duration,
-) -> Duration {
+async fn renewed(app: &App, lease: &AnyWatcher, mut left: Duration, check_every: Duration) -> Duration {
     loop {
         clock::sleep(&**app.locks.clock(), check_every).await;
         let before = std::mem::replace(&mut left, lease.remaining().unwrap_or(Duration::MAX));
@@ -371,7 +371,7 @@ async fn renewed<H: Hold>(
 }
 
 /// How long the client holds the lock at least, without another renewal.
-fn lasts_for<H: Hold>(app: &App, lease: &Lease<Efficiency, H>) -> Duration {
+fn lasts_for(app: &App, lease: &AnyWatcher) -> Duration {
     let until_stop = app.stopping.at().unwrap_or(Moment::END).since(app.locks.clock().now());
     lease.remaining().map_or(until_stop, |left| left.min(until_stop))
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, LockName, Locks,
+    any::{AnyLease, AnyRequest, Options},
     claim::{Claimant, Holder, Mode, Waiter},
     clock::{self, BootClock},
     error::Operation,
@@ -11,7 +12,7 @@ use fencepost::{
 };
 
 use crate::{
-    acquiring::{any_lease::AnyLease, outer, wait_timeout::WaitTimeout},
+    acquiring::{outer, wait_timeout::WaitTimeout},
     arguments::{Global, LeaseFlags, Wanted},
     output::exit,
 };
@@ -19,19 +20,11 @@ use crate::{
 /// How often a nested reader or permit checks whether it has had to join the queue.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
-/// Applies the flags of [`LeaseFlags`] and the remaining wait timeout to a request. The library's requests have no
-/// common type.
-macro_rules! with_flags {
-    ($request:expr, $lease_flags:expr, $wait_timeout:expr) => {{
-        let lease_flags: &crate::arguments::LeaseFlags = $lease_flags;
-        let mut request = $request.ttl(lease_flags.ttl.get()).wait($wait_timeout.left());
-        if let Some(most) = lease_flags.max_hold {
-            request = request.max_hold(most);
-        }
-        lease_flags.labels.iter().fold(request, |request, (key, value)| request.label(key, value))
-    }};
+/// The options of a request, from the flags and the remaining wait timeout.
+pub(crate) fn options(lease_flags: &LeaseFlags, wait_timeout: WaitTimeout) -> Options {
+    let LeaseFlags { ttl, max_hold, labels, .. } = lease_flags;
+    Options { ttl: Some(ttl.get()), wait: Some(wait_timeout.left()), max_hold: *max_hold, labels: labels.clone() }
 }
-pub(crate) use with_flags;
 
 /// Acquires the locks, all or none.
 ///
@@ -43,28 +36,11 @@ pub(crate) async fn acquire(
     wanted: &Wanted,
     lease_flags: &LeaseFlags,
     wait_timeout: WaitTimeout,
-) -> Result<Attempt<Box<dyn AnyLease>>, Error> {
+) -> Result<Attempt<AnyLease>, Error> {
     let names = &wanted.names[..];
     let mode = wanted.mode();
-    let acquiring = async {
-        Ok(match names {
-            [name] => {
-                boxed(with_flags!(locks.lock_in(name.as_str(), mode), lease_flags, wait_timeout).attempt().await?)
-            }
-            names => {
-                let several = locks.several(names.iter().map(LockName::as_str));
-                boxed(with_flags!(several, lease_flags, wait_timeout).attempt().await?)
-            }
-        })
-    };
+    let acquiring = AnyRequest::of(locks, names, mode).attempt(options(lease_flags, wait_timeout));
     await_with_warnings(global, locks, names, mode, wait_timeout, acquiring).await
-}
-
-fn boxed<L: AnyLease + 'static>(attempt: Attempt<L>) -> Attempt<Box<dyn AnyLease>> {
-    match attempt {
-        Attempt::Acquired(held) => Attempt::Acquired(Box::new(held)),
-        Attempt::Busy(busy) => Attempt::Busy(busy),
-    }
 }
 
 /// The result of `acquiring` within the wait timeout. Fails if this process would wait for itself forever.

@@ -33,7 +33,7 @@ use self::{
     taking::attempt,
 };
 use crate::{
-    acquiring::{any_lease::GrantInfo, connection, wait_timeout::WaitTimeout},
+    acquiring::{connection, grant_info::GrantInfo, wait_timeout::WaitTimeout},
     arguments::Global,
     os::{
         Process,
@@ -112,7 +112,7 @@ async fn take_without_renewer(global: &Global, args: &Acquire, wait_timeout: Wai
         Ok::<_, Ending>(held)
     };
 
-    let held = tokio::select! {
+    let mut held = tokio::select! {
         biased;
         signal = signals.next_end() => {
             // Nobody knows the owner token, so a lock or a place in the queue would stay for its TTL.
@@ -122,7 +122,7 @@ async fn take_without_renewer(global: &Global, args: &Acquire, wait_timeout: Wai
         held = ready_to_print => held?,
     };
 
-    match print(global, args, RenewerReport::Granted(held.grant_info())) {
+    match print(global, args, RenewerReport::Granted(GrantInfo::of(&held))) {
         Ok(ending) => {
             // Do not release or renew the lease: the script is responsible for it from here on.
             std::mem::forget(held);

@@ -21,6 +21,7 @@ use std::{pin::pin, time::Duration};
 
 use fencepost::{
     Attempt, Efficiency, Error, Locks,
+    any::{AnyLease, AnyWatcher},
     clock::{self, BootClock, Clock},
     election::{Campaign, Leadership},
     error::Retry,
@@ -35,12 +36,7 @@ use self::{
     report::Report,
 };
 use crate::{
-    acquiring::{
-        any_lease::AnyLease,
-        long_wait::LongWait,
-        request::{self, with_flags},
-        wait_timeout::WaitTimeout,
-    },
+    acquiring::{grant_info::GrantInfo, long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::Global,
     output::{
         display,
@@ -135,7 +131,7 @@ impl Candidate<'_> {
     ) -> Result<CampaignResult, Ending> {
         self.report.waits();
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
-        let acquiring = with_flags!(campaign, lease_flags, wait_timeout).attempt();
+        let acquiring = campaign.with(request::options(lease_flags, wait_timeout)).attempt();
         let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
         let acquiring = LongWait::new(global, locks, names).beside(acquiring);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
@@ -168,13 +164,14 @@ impl Candidate<'_> {
     async fn lead(&self, leadership: Leadership<Efficiency>) -> Result<CampaignResult, Ending> {
         let began = BootClock.now();
         let term = leadership.term();
-        self.report.leads(&leadership, self.supervisor.grace(leadership.lease()));
+        let mut leadership = AnyLease::from(leadership);
+        self.report.leads(&leadership, term, self.supervisor.grace(&leadership));
         let (outcome, unhealthy) = self.run_checked(&leadership).await;
         self.report.leads_no_more();
 
         let lasted = BootClock.now().since(began);
-        let fences = leadership.lease().grant_info().fences;
-        let released = self.supervisor.released(leadership.resign(), fences, began, outcome.ending, None);
+        let fences = GrantInfo::of(&leadership).fences;
+        let released = self.supervisor.released(leadership.release(), fences, began, outcome.ending, None);
         let (ending, _) = tokio::join!(released, OptionFuture::from(self.probe.map(Probe::cancel)));
         if unhealthy == Some(ProbeFailure::GuardianDied) {
             return Err(Ending { outcome: "failed".into(), exit_code: exit::INTERNAL, ..ending });
@@ -200,8 +197,8 @@ impl Candidate<'_> {
     }
 
     /// Runs the command, and stops it if it is unhealthy. In that case, it also returns the last failure of the check.
-    async fn run_checked(&self, leadership: &Leadership<Efficiency>) -> (Outcome, Option<ProbeFailure>) {
-        let mut running = pin!(self.supervisor.run(leadership.lease(), Some(leadership.term())));
+    async fn run_checked(&self, leadership: &AnyWatcher) -> (Outcome, Option<ProbeFailure>) {
+        let mut running = pin!(self.supervisor.run(leadership));
         let Some(probe) = self.probe else { return (running.await, None) };
         let check = HealthCheck { supervisor: self.supervisor, probe, report: &self.report };
         let (reason, failure) = tokio::select! {

@@ -15,7 +15,8 @@ use std::{
 
 use clap::Args;
 use fencepost::{
-    Efficiency, ErrorKind, Lease, LockName, Ttl,
+    Efficiency, ErrorKind, LockName, Ttl,
+    any::AnyWatcher,
     cell::MAX_CELL_BYTES,
     claim::Release,
     clock::{BootClock, Clock},
@@ -26,7 +27,7 @@ use tokio::time::timeout;
 
 use self::output::{Output, print_all};
 use crate::{
-    acquiring::{any_lease::AnyLease, connection, long_wait::LongWait, request::with_flags, wait_timeout::WaitTimeout},
+    acquiring::{connection, grant_info::GrantInfo, long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::{
         CommandFlags, Global, LeaseFlags,
         values::{key, retention},
@@ -147,7 +148,7 @@ impl Invocation<'_> {
         let locks = self.supervisor.open(self.wait_timeout).await?;
         let once = locks.once(self.args.key.as_str()).keep_for(self.args.keep.get()).fingerprint(self.args.payload());
         let once = if self.args.again { once.again() } else { once };
-        let once = with_flags!(once, &self.args.lease_flags, self.wait_timeout);
+        let once = once.with(request::options(&self.args.lease_flags, self.wait_timeout));
         let LockedCommand { global, names, .. } = &self.supervisor.locked;
         let beginning = LongWait::new(global, &locks, names).beside(self.wait_timeout.bound(once.begin::<Printed>()));
         let begun = self.supervisor.unless_interrupted(beginning).await;
@@ -213,9 +214,10 @@ impl Invocation<'_> {
     /// nor the store.
     async fn run(&self, guard: OnceGuard<Efficiency>) -> Ending {
         let began = BootClock.now();
+        let watcher = AnyWatcher::of(guard.lease());
         let mut output = Output::new(&self.reader);
         let Outcome { ending, end, by_our_signal: mut must_end, cut_short, .. } = tokio::select! {
-            outcome = self.supervisor.run(guard.lease(), None) => outcome,
+            outcome = self.supervisor.run(&watcher) => outcome,
             error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
                 guard.leave().await;
@@ -224,7 +226,7 @@ impl Invocation<'_> {
         };
 
         let held = BootClock.now().since(began);
-        let fences = guard.lease().grant_info().fences;
+        let fences = GrantInfo::of(&watcher).fences;
         let (stdout, printing) = output.finish();
 
         let ending = match end {
@@ -232,7 +234,7 @@ impl Invocation<'_> {
                 self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, ending, &mut must_end).await
             }
             _ => {
-                let found = Lease::release(&mut guard.into_lease()).await.ok(); // after an error, the drop repeats the release
+                let found = guard.into_lease().release().await.ok(); // after an error, the drop repeats the release
                 self.with_loss(ending, found)
             }
         };

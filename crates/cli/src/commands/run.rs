@@ -14,6 +14,7 @@ use std::time::Duration;
 use clap::Args;
 use fencepost::{
     Attempt, Efficiency, Locks, Ttl, Wait,
+    any::{AnyLease, AnyWatcher},
     claim::{Contention, Holder},
     clock::{self, BootClock, Clock, Moment},
     jobs::{Recording, RunNote},
@@ -23,13 +24,7 @@ use fencepost::{
 
 use self::schedule::OnSchedule;
 use crate::{
-    acquiring::{
-        any_lease::{AnyLease, GrantInfo},
-        connection,
-        long_wait::LongWait,
-        request::{self, with_flags},
-        wait_timeout::WaitTimeout,
-    },
+    acquiring::{connection, grant_info::GrantInfo, long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::{
         CommandFlags, Global, LeaseFlags, SignalFlags, Wanted,
         values::{period, span},
@@ -160,7 +155,7 @@ struct Invocation<'a> {
 
 /// The locks are held.
 struct Acquired {
-    held: Box<dyn AnyLease>,
+    held: AnyLease,
     at: Moment,
     timing: Timing,
 }
@@ -237,14 +232,14 @@ impl Invocation<'_> {
                 Wait::AtMost(limit) => Some(limit),
                 Wait::Forever => None,
             });
-            let acquiring = with_flags!(locks.lock(names[0].as_str()), lease_flags, wait_timeout).attempt();
+            let acquiring = locks.lock(names[0].as_str()).with(request::options(lease_flags, wait_timeout)).attempt();
             let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
             LongWait::new(global, locks, names).usual_since(Some(tick_began)).beside(acquiring)
         };
 
         match call.begin(acquire).await.map_err(|error| Ending::from(error).adding(NOT_STARTED))? {
             TickBegun::Ours { lease, turn, acquired_at } => {
-                Ok(Acquired { held: Box::new(lease), at: acquired_at, timing: Timing::Schedule(turn) })
+                Ok(Acquired { held: lease.into(), at: acquired_at, timing: Timing::Schedule(turn) })
             }
             TickBegun::Skipped(skipped) => Err(schedule::not_due(&skipped, command_flags.busy_code)),
             TickBegun::Busy { contention, tick_has_begun: true }
@@ -265,14 +260,14 @@ impl Invocation<'_> {
         Ending { usual, ..Ending::busy(names, *mode, contention, command_flags.busy_code).adding(NOT_STARTED) }
     }
 
-    async fn hold(&self, Acquired { held, at, timing }: Acquired, stderr: Option<&mut Relay>) -> Ending {
-        let fences = held.grant_info().fences;
+    async fn hold(&self, Acquired { mut held, at, timing }: Acquired, stderr: Option<&mut Relay>) -> Ending {
+        let fences = GrantInfo::of(&held).fences;
         let (outcome, note) = match timing {
-            Timing::Always => self.run_command(&*held, stderr).await,
-            Timing::Schedule(turn) => self.run_tick(&*held, *turn, stderr).await,
-            Timing::Period(tick) => match self.claim_period(*tick, &*held).await {
+            Timing::Always => self.run_command(&held, stderr).await,
+            Timing::Schedule(turn) => self.run_tick(&held, *turn, stderr).await,
+            Timing::Period(tick) => match self.claim_period(*tick, &held).await {
                 Ok(turn) => {
-                    let (outcome, note) = self.run_command(&*held, stderr).await;
+                    let (outcome, note) = self.run_command(&held, stderr).await;
                     (self.settle_period(turn, outcome).await, note)
                 }
                 Err(ending) => {
@@ -282,16 +277,16 @@ impl Invocation<'_> {
             },
         };
         let Outcome { ending, by_our_signal, .. } = outcome;
-        let ending = if by_our_signal { ending } else { self.keep_for_min_hold(&*held, at, ending).await };
+        let ending = if by_our_signal { ending } else { self.keep_for_min_hold(&held, at, ending).await };
         self.supervisor.released(held.release(), fences, at, ending, note).await
     }
 
     /// Runs the command, with a record if the flags ask for one.
-    async fn run_command(&self, held: &dyn AnyLease, stderr: Option<&mut Relay>) -> Ran {
+    async fn run_command(&self, held: &AnyWatcher, stderr: Option<&mut Relay>) -> Ran {
         let period = self.run.once_per.map(Ttl::get);
         let recording = (self.run.record || period.is_some()).then(|| held.record_run(period));
         let note = recording.as_ref().map(Recording::note);
-        let outcome = self.supervisor.run(held, None).await;
+        let outcome = self.supervisor.run(held).await;
         if let Some(recording) = recording {
             history::finish(recording, &outcome, stderr).await;
         }
@@ -299,17 +294,17 @@ impl Invocation<'_> {
     }
 
     /// Runs the command as an attempt at a tick, and stores how the attempt ended.
-    async fn run_tick(&self, held: &dyn AnyLease, turn: TickTurn, stderr: Option<&mut Relay>) -> Ran {
+    async fn run_tick(&self, held: &AnyWatcher, turn: TickTurn, stderr: Option<&mut Relay>) -> Ran {
         let recording = turn.record_run();
         let note = recording.note();
-        let grant = GrantInfo { tick: Some((turn.tick_unix_ms(), turn.attempt())), ..held.grant_info() };
+        let grant = GrantInfo { tick: Some((turn.tick_unix_ms(), turn.attempt())), ..GrantInfo::of(held) };
         let outcome = self.supervisor.run_with(held, grant).await;
         let recording = history::explained(recording, &outcome, stderr).await;
         (history::finish_tick(turn, recording, outcome).await, Some(note))
     }
 
     /// `--once-per`: claims the turn under the lock, so that no host finds the command due while another one runs it.
-    async fn claim_period(&self, tick: Tick, held: &dyn AnyLease) -> Result<Turn, Ending> {
+    async fn claim_period(&self, tick: Tick, held: &AnyWatcher) -> Result<Turn, Ending> {
         let name = &self.run.wanted.names[0];
         // The wait timeout does not limit this claim, since a dropped claim can still use up the period.
         let claiming = self.supervisor.unless_interrupted(tick.claim());
@@ -370,7 +365,7 @@ impl Invocation<'_> {
     }
 
     /// Keeps the lock until `--min-hold` is over, the lease is lost, or a signal asks this process to end.
-    async fn keep_for_min_hold(&self, held: &dyn AnyLease, began: Moment, ending: Ending) -> Ending {
+    async fn keep_for_min_hold(&self, held: &AnyWatcher, began: Moment, ending: Ending) -> Ending {
         let until = began.after(self.run.min_hold);
         tokio::select! {
             biased;

@@ -31,6 +31,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Locks, Ttl,
+    any::AnyWatcher,
     capabilities::FreedOnDeath,
     claim::LossReason,
     clock::{self, BootClock, Clock, Moment},
@@ -50,11 +51,7 @@ pub(crate) use self::{
     probe::{Probe, ProbeFailure},
 };
 use crate::{
-    acquiring::{
-        any_lease::{AnyLease, GrantInfo},
-        connection,
-        wait_timeout::WaitTimeout,
-    },
+    acquiring::{connection, grant_info::GrantInfo, wait_timeout::WaitTimeout},
     arguments::{Global, OnLost},
     os::{
         self, Caught, Change, Process,
@@ -219,19 +216,19 @@ impl Supervisor<'_> {
     }
 
     /// The time between TERM and KILL. It leaves the renewals their share of the TTL that the store has granted.
-    pub(crate) fn grace(&self, held: &dyn AnyLease) -> Duration {
+    pub(crate) fn grace(&self, held: &AnyWatcher) -> Duration {
         let most = held.ttl().map_or(Duration::MAX, |ttl| ttl / if self.by_session.get() { 3 } else { 2 });
         self.locked.command_flags.grace(&self.locked.lease_flags).min(most)
     }
 
-    /// Runs the command under the lease, from its start to its end. Only a leader passes a `term`.
-    pub(crate) async fn run(&self, held: &dyn AnyLease, term: Option<u64>) -> Outcome {
-        self.run_with(held, GrantInfo { term, ..held.grant_info() }).await
+    /// Runs the command under the lease, from its start to its end.
+    pub(crate) async fn run(&self, held: &AnyWatcher) -> Outcome {
+        self.run_with(held, GrantInfo::of(held)).await
     }
 
     /// Like [`run`](Self::run), and the command finds `grant` in its environment.
-    pub(crate) async fn run_with(&self, held: &dyn AnyLease, grant: GrantInfo) -> Outcome {
-        let owners = held.grant_info().owners;
+    pub(crate) async fn run_with(&self, held: &AnyWatcher, grant: GrantInfo) -> Outcome {
+        let owners = GrantInfo::of(held).owners;
         if self.locked.command_flags.on_lost != OnLost::Ignore {
             self.owners_in_use.send_modify(|in_use| in_use.extend_from_slice(&owners));
         }
@@ -281,7 +278,7 @@ impl Supervisor<'_> {
         self.send(&Request::NoRelease);
     }
 
-    fn start(&self, held: &dyn AnyLease, grant: GrantInfo) -> io::Result<RunsIn> {
+    fn start(&self, held: &AnyWatcher, grant: GrantInfo) -> io::Result<RunsIn> {
         let locks = held.descriptors()?;
         let job = self.terminal.as_ref().and_then(Terminal::shared_by);
         let start = Start {
@@ -308,7 +305,7 @@ impl Supervisor<'_> {
         self.guardian.into_iter().for_each(Process::resume);
     }
 
-    async fn attend(&self, held: &dyn AnyLease, term: Option<u64>, mut place: RunsIn) -> Outcome {
+    async fn attend(&self, held: &AnyWatcher, term: Option<u64>, mut place: RunsIn) -> Outcome {
         let mut lost = None;
         let mut announced = held.deadline();
         let mut came = Vec::new();

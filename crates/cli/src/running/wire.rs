@@ -15,7 +15,7 @@ use rustix::{
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
 use crate::{
-    acquiring::any_lease::GrantInfo,
+    acquiring::grant_info::GrantInfo,
     os::{self, watched_fd::WatchedFd},
     running::background::Programs,
 };

@@ -166,8 +166,14 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     ///
     /// The start is written in the background. Pass a `period` to tell alerts how often they should expect a run.
     pub fn record_run(&self, period: Option<Duration>) -> Recording {
+        self.watcher().record_run(period)
+    }
+}
+
+impl LeaseWatcher {
+    pub(crate) fn record_run(&self, period: Option<Duration>) -> Recording {
         let timing = period.map_or(Timing::Unknown, Timing::Period);
-        Recording::start(self.name().clone(), self.watcher(), self.issued_fence(), timing)
+        Recording::start(self.state.claim.name().clone(), self.clone(), self.fence, timing)
     }
 }
 

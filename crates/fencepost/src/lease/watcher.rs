@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fencepost_core::{
     claim::LossReason,
     error::{Error, ErrorKind, Operation},
+    fence::Fence,
 };
 
 use crate::client::{Client, watchdog::LeaseState};
@@ -35,8 +36,10 @@ use crate::client::{Client, watchdog::LeaseState};
 /// ```
 #[derive(Clone, Debug)]
 pub struct LeaseWatcher {
-    pub(super) client: Arc<Client>,
-    pub(super) state: Arc<LeaseState>,
+    pub(crate) client: Arc<Client>,
+    pub(crate) state: Arc<LeaseState>,
+    pub(crate) fence: Option<Fence>,
+    pub(crate) slots: Arc<[u32]>,
 }
 
 impl LeaseWatcher {
@@ -81,6 +84,22 @@ impl LeaseWatcher {
             }
         }
         self.state.lost().await
+    }
+
+    pub(crate) async fn renew(&self) -> Result<Option<Duration>, Error> {
+        self.check()?;
+        if self.state.ttl().is_none() {
+            return Ok(self.remaining());
+        }
+        let store = self.client.store.clone();
+        let claims = [self.state.claim.clone()];
+        let answer = self.client.home.apart(async move { store.renew(&claims).await.pop() }).await.flatten();
+        let answer =
+            answer.ok_or_else(|| self.error(ErrorKind::Unavailable, Operation::Renew, "the store gave no answer"))?;
+        self.state.note_renewal(&answer);
+        self.client.watchdog.note_manual_renewal(self.state.claim.owner(), answer?);
+        self.check()?;
+        Ok(self.remaining())
     }
 
     pub(crate) fn loss_error(&self, reason: LossReason) -> Error {

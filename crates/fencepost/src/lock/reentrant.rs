@@ -194,18 +194,19 @@ impl<P: Purpose> Entry<P> {
         &self.lease
     }
 
-    /// Gives up this entry. If it was the last one, this releases the lock and returns the outcome, and otherwise
-    /// `None`.
+    /// Gives up this entry, and releases the lock if it was the last one. The outcome is [`Release::Released`] if you
+    /// still held the lock.
     ///
     /// # Errors
     /// The same as for [`Lease::release`]. After an error, the client keeps trying in the background.
     ///
     /// # Cancel safety
     /// This call is cancel safe. If you drop the future, the entry is still released.
-    pub async fn leave(self) -> Result<Option<Release>, Error> {
+    pub async fn leave(self) -> Result<Release, Error> {
+        let is_held = self.lease.check().is_ok();
         match Arc::into_inner(self.lease) {
-            Some(mut lease) => lease.release().await.map(Some),
-            None => Ok(None),
+            Some(mut lease) => lease.release().await,
+            None => Ok(if is_held { Release::Released } else { Release::AlreadyExpired }),
         }
     }
 }

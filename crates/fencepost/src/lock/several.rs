@@ -240,7 +240,7 @@ impl<P: Purpose> Several<P> {
         }
     }
 
-    /// Releases all the locks, and returns the outcome for each.
+    /// Releases all the locks, and returns [`Release::Released`] only if you still held every one of them.
     ///
     /// # Errors
     /// Returns the error of the first release that the store did not confirm. The other releases have been sent
@@ -248,14 +248,15 @@ impl<P: Purpose> Several<P> {
     ///
     /// # Cancel safety
     /// This call is cancel safe. Call it again, or drop the value to release the locks in the background.
-    pub async fn release(&mut self) -> Result<Vec<(LockName, Release)>, Error> {
+    pub async fn release(&mut self) -> Result<Release, Error> {
         let outcomes = self.release_leases().await?;
-        let leases = self.leases.iter().zip(outcomes);
-        Ok(leases.flat_map(|(lease, outcome)| lease.names().map(move |name| (name.clone(), outcome))).collect())
+        let worst = [Release::HeldByOther, Release::AlreadyExpired].into_iter().find(|loss| outcomes.contains(loss));
+        Ok(worst.unwrap_or(Release::Released))
     }
 
     /// Like [`release`](Self::release), with an outcome for each of the [`leases`](Self::leases).
-    pub(crate) async fn release_leases(&mut self) -> Result<Vec<Release>, Error> {
+    #[doc(hidden)]
+    pub async fn release_leases(&mut self) -> Result<Vec<Release>, Error> {
         join_all(self.leases.iter_mut().map(Lease::release)).await.into_iter().collect()
     }
 }

@@ -186,7 +186,7 @@ impl<P: Purpose> Guard for Entry<P> {
     }
 
     fn end(self) -> BoxFuture<'static, Result<Vec<Release>, Error>> {
-        boxed(async move { Ok(vec![self.leave().await?.unwrap_or(Release::Released)]) })
+        boxed(async move { Ok(vec![self.leave().await?]) })
     }
 }
 

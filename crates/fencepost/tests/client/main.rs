@@ -7,6 +7,7 @@ mod barriers;
 mod blocking;
 mod calendar;
 mod cleaning;
+mod closing;
 mod crowds;
 mod elections;
 mod endings;

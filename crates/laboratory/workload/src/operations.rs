@@ -132,13 +132,14 @@ impl Workload<'_> {
         several.leases().iter().for_each(|lease| self.granted(lease, Holding::Alone, asked));
         self.hold(&several.leases()[0]).await;
         several.leases().iter().for_each(|lease| self.releasing(lease));
-        for (lock, answer) in several.release().await? {
-            self.task.report(released(lock.to_string(), answer));
+        let answers = several.release_leases().await?;
+        for (lease, answer) in several.leases().iter().zip(answers) {
+            lease.names().for_each(|lock| self.task.report(released(lock.to_string(), answer)));
         }
         Ok(())
     }
 
-    /// Takes two locks in the order of their names, as nested blocks do, and `several` in released clients.
+    /// Takes two locks in the order of their names, as nested blocks do.
     async fn nest(&mut self) -> Result<(), Error> {
         let mut names = LOCKS;
         self.task.rng.shuffle(&mut names);

@@ -3,17 +3,13 @@
 
 use std::pin::pin;
 
-use fencepost::{Efficiency, Locks};
+use fencepost::{Efficiency, Locks, any::AnyWatcher};
 use rustix::{fs::OFlags, process::Pid};
 use serde::{Deserialize, Serialize};
 
 use super::taking::{Acquire, attempt};
 use crate::{
-    acquiring::{
-        any_lease::{AnyLease, GrantInfo},
-        connection,
-        wait_timeout::WaitTimeout,
-    },
+    acquiring::{connection, grant_info::GrantInfo, wait_timeout::WaitTimeout},
     arguments::Global,
     os::{
         Process, fork, is_in_our_unit,
@@ -87,11 +83,11 @@ impl Renewer<'_> {
         };
 
         match attempt {
-            Some(Ok(held)) => {
-                let grant = RenewerReport::Granted(held.grant_info());
+            Some(Ok(mut held)) => {
+                let grant = RenewerReport::Granted(GrantInfo::of(&held));
                 if channel.send(&grant, &[]).is_ok() && channel.next::<Taken>().await.is_some() {
                     drop(channel);
-                    self.watch_over(&*held, caller_end, signals).await;
+                    self.watch_over(&held, caller_end, signals).await;
                     // If the release fails, the lease ends with its TTL. No process is left to receive the error.
                     let _ = held.release().await;
                 } else if let Err(error) = held.release().await {
@@ -113,7 +109,7 @@ impl Renewer<'_> {
     /// A service manager signals all processes of a unit at once, and the script still needs its lock while it cleans
     /// up, so the renewer ignores the signal if the caller is in its unit. Any other caller is not being stopped, and
     /// waiting for it would only end in a KILL.
-    async fn watch_over(&self, held: &dyn AnyLease, caller_end: impl Future<Output = ()>, signals: &Signals) {
+    async fn watch_over(&self, held: &AnyWatcher, caller_end: impl Future<Output = ()>, signals: &Signals) {
         leave_stdio();
         let stop = async {
             signals.next_end().await;

@@ -1,10 +1,10 @@
 //! The flags of `acquire`, and the attempt at the lock that they describe. The renewer makes that attempt, or with
 //! `--no-keep`, the process that the script has started.
 
-use fencepost::{Attempt, Efficiency, Locks};
+use fencepost::{Attempt, Efficiency, Locks, any::AnyLease};
 
 use crate::{
-    acquiring::{any_lease::AnyLease, long_wait::LongWait, request, wait_timeout::WaitTimeout},
+    acquiring::{long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::{Global, LeaseFlags, Wanted},
     output::exit::{self, Ending},
 };
@@ -65,7 +65,7 @@ pub(super) async fn attempt(
     args: &Acquire,
     locks: &Locks<Efficiency>,
     wait_timeout: WaitTimeout,
-) -> Result<Box<dyn AnyLease>, Ending> {
+) -> Result<AnyLease, Ending> {
     let wanted = &args.wanted;
     let acquiring = request::acquire(global, locks, wanted, &args.lease_flags, wait_timeout);
     let ending = match LongWait::new(global, locks, &wanted.names).beside(acquiring).await {

@@ -17,6 +17,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Lease,
+    any::AnyWatcher,
     clock::{self, BootClock, Clock, Moment, wall_unix_ms},
     jobs::{self, Recording},
     lock::AnyMode,
@@ -27,7 +28,7 @@ use tracing::Level;
 
 use super::{crontab::Entry, host::Host, slow_record::SlowRecord, timing};
 use crate::{
-    acquiring::any_lease::{AnyLease, GrantInfo},
+    acquiring::grant_info::GrantInfo,
     output::{
         display,
         exit::{self, Ending},
@@ -74,6 +75,7 @@ pub(super) enum Trigger {
 struct Run<'a> {
     line: &'a Line<'a>,
     lease: &'a Lease<Efficiency, AnyMode>,
+    watcher: AnyWatcher,
     began: Moment,
     tick_unix_ms: u64,
     attempt: u32,
@@ -96,7 +98,7 @@ impl Line<'_> {
         };
 
         let note = recording.note();
-        let run = Run { line: &self, lease: &lease, began, tick_unix_ms, attempt };
+        let run = Run { line: &self, lease: &lease, watcher: AnyWatcher::of(&lease), began, tick_unix_ms, attempt };
         let (supervisor, mut relay) = match self.start().await {
             Ok(started) => started,
             Err(error) => {
@@ -113,9 +115,9 @@ impl Line<'_> {
             ended = run.attend(&supervisor, &mut relay, trigger, recording) => ended,
             never = timing::renew_often(&lease, &self.entry.options, &BootClock) => match never {},
         };
-        let fences = lease.grant_info().fences;
+        let fences = GrantInfo::of(&run.watcher).fences;
         let before_release = ending.message.clone();
-        let mut ending = supervisor.released(Lease::release(&mut lease), fences, began, ending, Some(note)).await;
+        let mut ending = supervisor.released(lease.release(), fences, began, ending, Some(note)).await;
         // The release adds to the message only if it has failed or found a loss.
         let level = if level == Level::INFO && ending.message != before_release { Level::WARN } else { level };
         supervisor.dismiss();
@@ -206,8 +208,8 @@ impl Run<'_> {
 
     /// Runs the line until all its processes have ended, or this process has to stop them.
     async fn until_stopped(&self, supervisor: &Supervisor<'_>) -> Outcome {
-        let grant = GrantInfo { tick: Some((self.tick_unix_ms, self.attempt)), ..self.lease.grant_info() };
-        let mut running = pin!(supervisor.run_with(self.lease, grant));
+        let grant = GrantInfo { tick: Some((self.tick_unix_ms, self.attempt)), ..GrantInfo::of(&self.watcher) };
+        let mut running = pin!(supervisor.run_with(&self.watcher, grant));
         tokio::select! {
             biased;
             outcome = &mut running => return outcome,
@@ -225,7 +227,7 @@ impl Run<'_> {
         let code = *supervisor.lingers_after.wait().await;
         if code != 0 && matches!(trigger, Trigger::Tick(turn) if turn.has_attempts_left()) {
             // The next attempt needs the lock.
-            clock::sleep(&BootClock, supervisor.grace(self.lease)).await;
+            clock::sleep(&BootClock, supervisor.grace(&self.watcher)).await;
             supervisor.stop_command();
             return std::future::pending().await;
         }
@@ -273,7 +275,13 @@ impl Run<'_> {
         let reloaded = reloaded.borrow();
         let since = if reloaded.has_schedule_of(entry) { self.tick_unix_ms } else { reloaded.loaded_unix_ms };
         let runs_at_once = entry.options.runs_at_once().min(reloaded.options.runs_at_once());
-        timing::background_limit(&reloaded.schedule, runs_at_once, since, exited_unix_ms, supervisor.grace(self.lease))
+        timing::background_limit(
+            &reloaded.schedule,
+            runs_at_once,
+            since,
+            exited_unix_ms,
+            supervisor.grace(&self.watcher),
+        )
     }
 
     /// Stores the end of the run, and logs its exit code first if that takes long.

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use clap::Parser;
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, LockName, Locks, Ttl,
+    any::AnyLease,
     claim::{Claim, Claimant, Claimed, Holding, Patience},
     clock,
     error::Operation,
@@ -14,7 +15,7 @@ use fencepost::{
 };
 
 use crate::{
-    acquiring::{any_lease::AnyLease, request, wait_timeout::WaitTimeout},
+    acquiring::{request, wait_timeout::WaitTimeout},
     arguments::{CommandFlags, Global, LeaseFlags, Wanted},
     running::guardian::LockedCommand,
 };
@@ -108,7 +109,7 @@ impl Trial {
         handed_over.and(released.map(drop).map_err(failed("release")))
     }
 
-    async fn take(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<Box<dyn AnyLease>, Stop> {
+    async fn take(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<AnyLease, Stop> {
         // The first try has no limit but the store's own, so that a slow store does not fail.
         for wait in [Duration::ZERO, WAIT] {
             let attempt =
@@ -127,7 +128,7 @@ impl Trial {
 }
 
 /// Renews the lease, and passes the lock to `waiter`. The store's own calls show when the waiter is in the queue.
-async fn hand_over(locks: &Locks<Efficiency>, held: Box<dyn AnyLease>, waiter: &Claim) -> Result<(), Stop> {
+async fn hand_over(locks: &Locks<Efficiency>, mut held: AnyLease, waiter: &Claim) -> Result<(), Stop> {
     held.renew().await.map_err(failed("renew"))?;
     let claimed = locks.store().claim(waiter, Patience::Queue).await.map_err(failed("wait for"))?;
     if !matches!(claimed, Claimed::Queued(_)) {

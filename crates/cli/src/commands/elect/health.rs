@@ -3,9 +3,8 @@
 use std::{path::Path, process::Command};
 
 use fencepost::{
-    Efficiency,
+    any::AnyWatcher,
     clock::{BootClock, Clock},
-    election::Leadership,
 };
 
 use super::{
@@ -13,7 +12,7 @@ use super::{
     timing::{self, Checks, Health, MAX_FAILURES, Phase, Verdict},
 };
 use crate::{
-    acquiring::any_lease::{AnyLease, GrantInfo},
+    acquiring::grant_info::GrantInfo,
     output::{display, exit},
     running::{
         supervisor::{Probe, ProbeFailure, Supervisor},
@@ -54,8 +53,8 @@ pub(super) struct HealthCheck<'a> {
 
 impl HealthCheck<'_> {
     /// Completes when the leader must give up, with the reason for people and the last failure.
-    pub(super) async fn until_unhealthy(&self, leadership: &Leadership<Efficiency>) -> (String, ProbeFailure) {
-        let grant = GrantInfo { term: Some(leadership.term()), ..leadership.lease().grant_info() };
+    pub(super) async fn until_unhealthy(&self, leadership: &AnyWatcher) -> (String, ProbeFailure) {
+        let grant = GrantInfo::of(leadership);
         let ttl = self.supervisor.locked.lease_flags.ttl;
         let mut checks = Checks::new(BootClock.now(), ttl, self.report.has_metrics());
         let allowance = display::span(checks.schedule.allowance());

@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use fencepost::{Efficiency, Locks, election::Leadership};
+use fencepost::{Efficiency, Locks, any::AnyWatcher};
 
 use super::{flags::Elect, timing::Reading};
 use crate::{
@@ -73,11 +73,10 @@ impl<'a> Report<'a> {
     /// Announces that this process leads. The command gets TERM `grace` before the lease ends, and the leader page
     /// answers 503 from then on.
     #[cfg_attr(not(feature = "serve"), expect(unused_variables))]
-    pub(super) fn leads(&self, leadership: &Leadership<Efficiency>, grace: Duration) {
-        let term = leadership.term();
+    pub(super) fn leads(&self, leadership: &AnyWatcher, term: u64, grace: Duration) {
         #[cfg(feature = "serve")]
         if let Some(page) = &self.page {
-            page.leads(leadership.lease().watcher(), term, &*self.elect.word, grace);
+            page.leads(leadership.first().clone(), term, &*self.elect.word, grace);
         }
         self.say(&format!("this process leads {}, term {term}", self.elect.name));
     }

@@ -10,7 +10,7 @@ use fencepost::{
 
 use super::LockedCommand;
 use crate::{
-    acquiring::{any_lease::GrantInfo, connection, wait_timeout},
+    acquiring::{connection, grant_info::GrantInfo, wait_timeout},
     output::exit::Ending,
     runtime,
 };

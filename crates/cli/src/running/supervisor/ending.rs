@@ -2,7 +2,7 @@
 
 use std::{ffi::OsString, io};
 
-use fencepost::{LockName, claim::LossReason};
+use fencepost::{LockName, any::AnyWatcher, claim::LossReason};
 use rustix::process::{Pid, Signal};
 
 use super::{
@@ -11,7 +11,6 @@ use super::{
     orphans::{self, running_on},
 };
 use crate::{
-    acquiring::any_lease::AnyLease,
     arguments::OnLost,
     os::{self, tree::Tree},
     output::exit::{self, Ending},
@@ -49,7 +48,7 @@ impl Supervisor<'_> {
     /// Builds the outcome from the guardian's report. `why` is the reason to give if the command was stopped.
     pub(super) fn ended(
         &self,
-        held: &dyn AnyLease,
+        held: &AnyWatcher,
         term: Option<u64>,
         ended: &Ended,
         by_interrupt_key: bool,

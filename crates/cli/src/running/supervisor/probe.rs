@@ -13,7 +13,7 @@ use fencepost::clock::{self, BootClock, Clock};
 
 use super::{Supervisor, await_end, broken};
 use crate::{
-    acquiring::any_lease::GrantInfo,
+    acquiring::grant_info::GrantInfo,
     arguments::{CommandFlags, OnLost},
     os::{
         Process,

@@ -261,9 +261,9 @@ pub async fn o4_a_lock_is_not_reentrant_unless_asked(site: &dyn Site) -> Verdict
     let first = enter().await;
     let second = enter().await;
     assert_eq!(first.lease().owner(), second.lease().owner());
-    assert_eq!(first.leave().await.expect("an answer"), None, "one entry is left");
+    assert_eq!(first.leave().await.expect("an answer"), Release::Released);
     assert!(is_busy(&locks, "x").await);
-    assert_eq!(second.leave().await.expect("an answer"), Some(Release::Released));
+    assert_eq!(second.leave().await.expect("an answer"), Release::Released);
     assert!(!is_busy(&locks, "x").await);
     Ok(())
 }

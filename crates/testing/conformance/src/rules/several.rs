@@ -28,8 +28,7 @@ pub async fn opposite_orders_do_not_deadlock(site: &dyn Site) -> Verdict {
                 several.check().expect("all are held");
                 // Everybody else gets into a queue meanwhile, from either end of the names.
                 tokio::time::sleep(ms(2)).await;
-                let answers = several.release().await.expect("a release");
-                assert!(answers.iter().all(|(_, answer)| *answer == Release::Released), "{answers:?}");
+                assert_eq!(several.release().await.expect("a release"), Release::Released);
             }
         });
     }

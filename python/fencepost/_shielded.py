@@ -77,15 +77,15 @@ async def close(client: _native.Client, stop_timeout: float) -> None:
         while (tasks := _unfinished_here(client)) and loop.time() < deadline:
             await asyncio.wait(tasks, timeout=deadline - loop.time())
     except asyncio.CancelledError:  # it ends only the wait
-        await _close_now(client)
+        await _close_now(client, 0)
         raise
     else:
-        await _close_now(client)
+        await _close_now(client, max(deadline - loop.time(), 0))
     finally:
         _closing.remove(client)
 
 
-async def _close_now(client: _native.Client) -> None:
+async def _close_now(client: _native.Client, time_for_locks: float) -> None:
     tasks = [task for task in _unfinished_here(client) if task.cancel()]
     _cancelled_by_close.update(tasks)
     try:
@@ -93,7 +93,8 @@ async def _close_now(client: _native.Client) -> None:
             await asyncio.wait(tasks, timeout=_TIME_TO_CANCEL)
     finally:
         warn_of_unfinished(client)
-        await asyncio.shield(run_async(client.close()))  # AnyIO repeats a cancellation at each `await`
+        # AnyIO repeats a cancellation at each `await`.
+        await asyncio.shield(run_async(client.close(time_for_locks)))
 
 
 def warn_of_unfinished(client: _native.Client) -> None:

@@ -12,12 +12,13 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from fencepost import _django_connections, _native
 from fencepost._callers import current_caller
 from fencepost._calls import run_async as run
-from fencepost._decorators import NameFrom, Naming, as_current, is_success
+from fencepost._decorators import NameFrom, Naming, is_success, working_under
 from fencepost._failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._leases import BaseLock, logging_errors
 from fencepost._options import Span, options
 from fencepost._requests import BaseLocks, Request
 from fencepost._scheduled import Ending, Expressions, Scheduled, Zone
+from fencepost._stopping import Stopper
 from fencepost._tasks import cancellations
 from fencepost.errors import Error
 
@@ -54,9 +55,18 @@ class Jobs(BaseLocks[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        in_transaction: bool = False,
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result | None]]]:
         """Like `fencepost.Locks.on_schedule`, for a coroutine function, which is cancelled if the lease is lost."""
-        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, wait, max_hold, None))
+        job = Scheduled(
+            schedule,
+            time_zone,
+            attempts,
+            retry_pause,
+            allowed_delay,
+            options(ttl, wait, max_hold, None),
+            in_transaction=in_transaction,
+        )
         name_calls = job.naming(name, name_from)
         return lambda function: self._on_schedule(job, name_calls(function), function, succeed_after_stop)
 
@@ -101,6 +111,7 @@ class Jobs(BaseLocks[Request]):
         ttl: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
         """Await `work(lease)` on a cron schedule. If several hosts make this call, only one of them runs each tick.
@@ -111,7 +122,13 @@ class Jobs(BaseLocks[Request]):
         """
         with logging_end(name):
             job = Scheduled(
-                schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, None, max_hold, None)
+                schedule,
+                time_zone,
+                attempts,
+                retry_pause,
+                allowed_delay,
+                options(ttl, None, max_hold, None),
+                in_transaction=in_transaction,
             )
             timer = job.timer(self._client, name)
             failures = Failures(name, on_error)
@@ -143,6 +160,7 @@ class Jobs(BaseLocks[Request]):
         ttl: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
         """Await `work(lease)` whenever this process leads the election `name`, and cancel it if the lead is lost.
@@ -153,10 +171,17 @@ class Jobs(BaseLocks[Request]):
         """
         with logging_end(name):
             request: BaseLock[Any] = self.election(name).campaign(
-                word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels
+                word,
+                priority=priority,
+                ttl=ttl,
+                max_hold=max_hold,
+                labels=labels,
+                in_transaction=in_transaction,
+                check_manually=True,
             )
             failures = Failures(name, on_error)
             check_work(work, "lead")
+            request._refuse_mistakes()
             while True:
                 native = await _acquire(request._begin, failures)
                 with failures.reporting():
@@ -168,7 +193,8 @@ class Jobs(BaseLocks[Request]):
 
     async def _lease_for(self, job: Scheduled, name: str, native: _native.Lease, attempt: _native.TickRun) -> Lease:
         """Wrap the lease. If it is lost already, give the unused attempt back; entering the lease raises `Lost`."""
-        lease = self._lease(native, self.lock(name, max_hold=job.options.max_hold), current_caller())
+        request = self.lock(name, max_hold=job.options.max_hold, in_transaction=job.in_transaction, check_manually=True)
+        lease = self._lease(native, request, current_caller())
         if lease._loss():
             with logging_errors():
                 await run(attempt.finish(succeeded=False))
@@ -191,7 +217,7 @@ async def _call_to_end(work: Callable[[Lease], Awaitable[object]], lease: Lease,
 
 
 async def _call(work: Callable[[Lease], Awaitable[object]], lease: Lease) -> None:
-    with as_current(lease):
+    with working_under(lease):
         pending = work(lease)
         # A plain function has done its work by now, so it must not count as failed.
         if not inspect.isawaitable(pending):
@@ -208,24 +234,15 @@ async def _call(work: Callable[[Lease], Awaitable[object]], lease: Lease) -> Non
 
 async def until_lost(lease: Lease, work: Callable[[], Awaitable[Result]]) -> Result:
     """Like `Lease.run`, but in the caller's task, which keeps its context variables."""
-    task = cast("asyncio.Task[object]", asyncio.current_task())
-    cancelled_before = cancellations(task)
-    has_cancelled = False
-
-    async def cancel_at_loss() -> None:
-        nonlocal has_cancelled
-        await lease.lost.wait(lease._time_for_work())
-        has_cancelled = lease._is_in_use and task.cancel()  # the work may have released the lease
-
-    watcher = asyncio.ensure_future(cancel_at_loss())
+    stopper = lease._stopper = Stopper(lease)
     try:
-        with as_current(lease):
-            return await work()
-    except asyncio.CancelledError:
-        if has_cancelled and cancellations(task) <= cancelled_before + 1:  # nobody else has cancelled it
-            raise lease._why_cancelled() from None
+        with working_under(lease):
+            result = await work()
+    except BaseException as error:
+        if stopped := stopper.end(error):
+            raise stopped from None
         raise
     finally:
-        watcher.cancel()
-        if sys.version_info >= (3, 11) and has_cancelled:
-            task.uncancel()
+        lease._stopper = None
+    stopper.end(None)
+    return result

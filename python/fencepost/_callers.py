@@ -1,4 +1,4 @@
-"""Tracks the leases and transactions of each thread, greenlet or task."""
+"""Tracks the locks of each thread, greenlet or task."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import sys
 import threading
 from collections.abc import Awaitable, Sequence
 from typing import Any, Literal, NamedTuple, TypeVar
-from weakref import WeakKeyDictionary, WeakSet, ref
+from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
 
@@ -40,11 +40,7 @@ class Caller:
     """A thread, greenlet or task. It does not keep its leases alive."""
 
     def __init__(self) -> None:
-        self.leases: dict[str, list[ref[Any]]] = {}
-        self.transactions: WeakSet[Any] = WeakSet()
-        """The transactions and connections of SQLAlchemy that this caller has begun."""
-        self.once_keys: list[tuple[_native.Client, str]] = []
-        """The keys of `once` whose work this caller is doing."""
+        self.holds: dict[str, list[ref[Any]]] = {}
         self._owners: WeakKeyDictionary[_native.Client, _native.Reentrant] | None = None
 
     def reentrant(self, client: _native.Client) -> _native.Reentrant:
@@ -73,6 +69,24 @@ def current_caller() -> Caller:
     """Return the caller whose code runs now."""
     key = running()
     return _callers.get(key) or _callers.setdefault(key, Caller())
+
+
+def is_current(runner: object) -> bool:
+    """Return whether a result of `running` is what runs now, or a task that waits for it as its delegate."""
+    return runner is running() or (runner in _callers and _callers[runner] is current_caller())
+
+
+def callers_of_this_loop() -> set[Caller]:
+    """Return the callers whose tasks cannot run while the running task blocks."""
+    tasks = asyncio.all_tasks() if isinstance(running(), asyncio.Task) else ()
+    return {caller for task in tasks if (caller := _callers.get(task))}
+
+
+def has_ended(runner: Any) -> bool:
+    """Return whether a task, greenlet or thread that `running` has returned is over."""
+    if asyncio.isfuture(runner):
+        return runner.done()
+    return not runner.is_alive() if isinstance(runner, threading.Thread) else bool(runner.dead)
 
 
 def running() -> object:

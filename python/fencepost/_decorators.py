@@ -55,11 +55,12 @@ def current_lease() -> BaseLease:
 
 
 @contextlib.contextmanager
-def as_current(lease: BaseLease) -> Iterator[None]:
-    """Let `current_lease` return this one."""
+def working_under(lease: BaseLease) -> Iterator[None]:
+    """Let `current_lease` return this lease, and fail the work if it returns before its commit."""
     before = _lease.set(lease)
     try:
         yield
+        lease._check_committed()
     finally:
         with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
             _lease.reset(before)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from fencepost import _django_connections, _native
 from fencepost._callers import current_caller
 from fencepost._calls import run, run_until
-from fencepost._decorators import NameFrom, OncePer, as_current, finished, is_success
+from fencepost._decorators import NameFrom, OncePer, finished, is_success, working_under
 from fencepost._failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._leases import BaseLock, logging_errors
 from fencepost._options import Span, options
@@ -56,6 +56,7 @@ class Jobs(BaseLocks[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        in_transaction: bool = False,
     ) -> OncePer:
         """Decorate a function so that it runs only once for each tick of a cron expression, whichever hosts call it.
 
@@ -66,9 +67,17 @@ class Jobs(BaseLocks[Request]):
         The function runs under a lock that is named as with `exclusive`, and each name is a job with its own ticks and
         recorded runs. If an earlier run still holds the lock at the next tick, or after `wait`, the call raises `Busy`.
         From Python 3.13 on, a coroutine that catches its cancellation and returns counts as failed, unless you set
-        `succeed_after_stop`.
+        `succeed_after_stop`. `in_transaction` is as in `lock`.
         """
-        job = Scheduled(schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, wait, max_hold, None))
+        job = Scheduled(
+            schedule,
+            time_zone,
+            attempts,
+            retry_pause,
+            allowed_delay,
+            options(ttl, wait, max_hold, None),
+            in_transaction=in_transaction,
+        )
         name_calls = job.naming(name, name_from)
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
@@ -85,9 +94,10 @@ class Jobs(BaseLocks[Request]):
                 if not job.is_due(title, native, attempt):
                     return None
                 lease = self._lease_for(job, title, native, attempt)
-                with lease, as_current(lease), job.running(title, attempt):
+                with lease, job.running(title, attempt):
                     try:
-                        result = finished(function, function(*args, **given))
+                        with working_under(lease):
+                            result = finished(function, function(*args, **given))
                     except BaseException as error:
                         run(attempt.finish(succeeded=is_success(error)))
                         raise
@@ -112,6 +122,7 @@ class Jobs(BaseLocks[Request]):
         max_hold: Span | None = None,
         stop: threading.Event | None = None,
         succeed_after_stop: bool = False,
+        in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
         """Call `work(lease)` on a cron schedule. If several hosts make this call, only one of them runs each tick.
@@ -125,7 +136,13 @@ class Jobs(BaseLocks[Request]):
         """
         with logging_end(name):
             job = Scheduled(
-                schedule, time_zone, attempts, retry_pause, allowed_delay, options(ttl, None, max_hold, None)
+                schedule,
+                time_zone,
+                attempts,
+                retry_pause,
+                allowed_delay,
+                options(ttl, None, max_hold, None),
+                in_transaction=in_transaction,
             )
             timer = job.timer(self._client, name)
             failures = Failures(name, on_error)
@@ -135,7 +152,7 @@ class Jobs(BaseLocks[Request]):
                 with failures.reporting(), self._lease_for(job, name, native, attempt) as lease:
                     ending = Ending(succeed_after_stop=succeed_after_stop)
                     try:
-                        with as_current(lease), job.running(name, attempt):
+                        with working_under(lease), job.running(name, attempt):
                             _call(work, lease)
                         ending.has_returned = True
                     except KeyboardInterrupt:
@@ -156,6 +173,7 @@ class Jobs(BaseLocks[Request]):
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
         stop: threading.Event | None = None,
+        in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
         """Call `work(lease)` whenever this process leads the election `name`, so that only one process does the work.
@@ -169,20 +187,22 @@ class Jobs(BaseLocks[Request]):
         """
         with logging_end(name):
             request: BaseLock[Any] = self.election(name).campaign(
-                word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels
+                word, priority=priority, ttl=ttl, max_hold=max_hold, labels=labels, in_transaction=in_transaction
             )
             failures = Failures(name, on_error)
             _check(work, "lead")
+            request._refuse_blocking_mistakes()
             while native := _acquire(request._begin, stop, failures):
                 with failures.reporting():
-                    with self._lease(native, request, current_caller()) as lease, as_current(lease):
+                    with self._lease(native, request, current_caller()) as lease, working_under(lease):
                         _call(work, lease)
                     return
                 (stop or threading.Event()).wait(PAUSE)
 
     def _lease_for(self, job: Scheduled, name: str, native: _native.Lease, attempt: _native.TickRun) -> Lease:
         """Wrap the lease. If it is lost already, give the unused attempt back; entering the lease raises `Lost`."""
-        lease = self._lease(native, self.lock(name, max_hold=job.options.max_hold), current_caller())
+        request = self.lock(name, max_hold=job.options.max_hold, in_transaction=job.in_transaction)
+        lease = self._lease(native, request, current_caller())
         if lease._loss():
             with logging_errors():
                 run(attempt.finish(succeeded=False))

@@ -66,7 +66,7 @@ class Keys(abc.ABC):
             try:
                 return self.select(database, proof, condition, locking=True)
             except Exception as error:
-                # Only MySQL goes on after an error. Its tables of 0.1.2 lack the column too.
+                # Only MySQL goes on after an error. There, older fenced tables lack the column, too.
                 if not (database.is_mysql and has_code(error, *UNKNOWN_COLUMN, *MYSQL_DENIED)):
                     raise
                 self.shape = self.shape._replace(shows_writer=False)

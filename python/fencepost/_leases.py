@@ -1,7 +1,6 @@
 """What leases and their requests have in common for threads and for asyncio.
 
-The native lease holds the lock. These classes add the rules of `with` blocks, and the bookkeeping behind three
-warnings: of a deadlock, of a dropped lease, and of a lock that ends inside a database transaction.
+The native lease holds the lock. These classes decide how long it stays held, and how the program learns of a loss.
 """
 
 from __future__ import annotations
@@ -12,16 +11,14 @@ import sys
 import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
-from contextvars import ContextVar
-from typing import Generic, TypeVar
-from weakref import ref
+from typing import Any, Generic, TypeVar
 
 from fencepost import _native, _os
-from fencepost._callers import EXCLUSIVE, Caller, Share, current_caller
+from fencepost._callers import EXCLUSIVE, Caller, Share, current_caller, has_ended, running
+from fencepost._holds import Hold, refuse_blocked_holder, refuse_deadlock
 from fencepost._masking import masked
 from fencepost._options import Options
-from fencepost._transactions import Transaction, open_transactions
-from fencepost._warnings import warn
+from fencepost._transactions import TransactionGuard, refuse_atomic_block
 from fencepost.errors import Error, Invalid, Lost, Unavailable, Unsupported
 
 logger = logging.getLogger("fencepost")
@@ -32,45 +29,35 @@ _MAX_STOPPING_TIME = 1.0
 
 Held = TypeVar("Held", bound="BaseLease")
 
-# The innermost `with` blocks of readers around the running code. A thread's other readers can belong to other work,
-# such as the requests whose dependencies a worker thread of FastAPI has entered.
-_outer_readers: ContextVar[tuple[ref[BaseLease], ...]] = ContextVar("fencepost.readers", default=())
-_MAX_OUTER_READERS = 100
-
 
 class NoFence(Unsupported, AttributeError):
     """The store issues no fences, so the lease has no attribute `fence`."""
 
 
-class BaseLease:
+class BaseLease(Hold):
     """What a lease knows without asking the store."""
 
     _released = False
     _has_block = False
-    _is_in_use = False
-    """True until the program releases or drops it, also after a loss."""
-    _outer_transactions: Sequence[Transaction] = ()
+    _has_reported_loss = False
+    _handled_error = id(None)
+    """The exception that the program was handling when it acquired the lease, so that it isn't taken for the work's."""
+    _transaction_guard: TransactionGuard | None = None
     _work_until: float | None = None
 
     def __init__(self, native: _native.Lease, request: BaseLock[Held], caller: Caller) -> None:
         self._native = native
-        # Not the request itself, which refers to its leases: the cycle would delay the release of a dropped one.
-        self._client = request._client
-        self._names = request._names
-        self._share = request._share
+        # Not the request itself, which refers to the leases of its blocks: the cycle would delay an abandoned one.
         self._options = request._options
-        self._ref = ref(self)
-        self._caller = caller
-        self._is_in_use = True
-        is_inner_entry = self._share.mode == "reentrant" and self._names[0] in caller.leases
-        if self._share.is_for_one and not is_inner_entry:
-            self._outer_transactions = open_transactions(caller)
+        self._acquired = request._acquired
+        self._checks_manually = request._checks_manually
+        if request._must_outlast_commit():
+            self._transaction_guard = TransactionGuard(request._names[0])
+        super().__init__(request._client, request._names, request._share, caller)
         if self._options.max_hold is not None:
             limit = _native.seconds(self._options.max_hold)
             granted = time.monotonic() - native.held_for
             self._work_until = granted + limit - min(limit * _STOPPING_SHARE, _MAX_STOPPING_TIME)
-        for name in self._names:
-            caller.leases.setdefault(name, []).append(self._ref)
 
     @property
     def names(self) -> list[str]:
@@ -121,7 +108,9 @@ class BaseLease:
 
     def check(self) -> None:
         """Raise `Lost` if the lease has ended. This sends no request, so you can call it before every step."""
-        self._native.check()
+        if loss := self._loss():
+            self._has_reported_loss = True
+            raise loss
 
     def _loss(self) -> Lost | None:
         try:
@@ -130,9 +119,8 @@ class BaseLease:
             return loss
         return None
 
-    def _lasts_on(self, client: _native.Client) -> bool:
-        """Return whether it holds its locks in the store of `client` until the program releases them."""
-        return self._options.max_hold is None and self._client.has_same_store(client) and self._loss() is None
+    def _lasts(self) -> bool:
+        return self._options.max_hold is None and self._loss() is None
 
     def _write_fence(self) -> int:
         """Return the fence, or raise unless the lease is the only holder of one lock (F3)."""
@@ -152,46 +140,42 @@ class BaseLease:
 
     def _why_cancelled(self) -> Lost:
         """Return the error for work that was cancelled at a loss, or just before one."""
+        self._has_reported_loss = True
         almost = (
             "the maximum hold time is almost over, so the work was cancelled; raise `max_hold` to give it more time"
         )
         return self._loss() or Lost(almost, lock=self.name)
 
-    def _disregard_transactions(self) -> None:
-        """Note that the work under this lease has failed or never begun, so no commit depends on it."""
-        self._outer_transactions = ()
+    def _check_committed(self) -> None:
+        """Raise, once, if the work under this lease has ended and its transaction has not."""
+        guard, self._transaction_guard = self._transaction_guard, None
+        if guard:
+            guard.check()
 
-    def _warn_of_open_transaction(self) -> None:
-        # No exception: the lock may protect something else than the database.
-        outer, self._outer_transactions = self._outer_transactions, ()
-        if found := next((transaction for transaction in outer if transaction.is_open()), None):
-            warn(
-                f"the lock {self.name!r} has ended inside a transaction of {found.description}, "
-                f"so the next holder can read rows before this one has committed them; {found.remedy}"
-            )
+    def _keep(self, owner: object) -> None:
+        """Hold the lock until it is released, even if the program keeps no reference to this lease."""
+        self._acquired[self] = owner
+        self._handled_error = id(sys.exc_info()[1])
+        _kept.add(self)
+
+    def _stop_keeping(self) -> None:
+        self._acquired.pop(self, None)
+        _kept.leases.discard(self)
 
     def _give_up(self) -> None:
-        """Note that the program has ended this lease, so that dropping it issues no warning."""
-        was_in_use, self._is_in_use = self._is_in_use, False
-        if not was_in_use:
-            return
-        for name in self._names:
-            leases = self._caller.leases.get(name, [])
-            if self._ref in leases:
-                leases.remove(self._ref)
-            if not leases:
-                self._caller.leases.pop(name, None)
+        super()._give_up()
+        self._stop_keeping()
 
-    def __del__(self, is_finalizing: Callable[[], bool] = sys.is_finalizing) -> None:
-        if not self._is_in_use or is_finalizing():
-            return
-        self._give_up()
-        if self._loss() is None:
-            self._native.abandon()  # first: if warnings are errors, the traceback keeps this object
-            warn(
-                f"the lease of {self.name!r} was dropped without a release, so the lock is no longer held; "
-                "use a `with` block, or keep what `acquire()` returns and call its `release()`"
-            )
+    def _error_of_work(self) -> BaseException | None:
+        """In a `finally` clause that calls `release`, return the exception that is on its way."""
+        error = sys.exc_info()[1]
+        return None if id(error) == self._handled_error else error
+
+    def _is_news(self, error: BaseException | None) -> bool:
+        """Return whether `release` should raise a loss. It must not replace a cancellation or an interrupt."""
+        if error is not None and (self._is_own_loss(error) or not isinstance(error, Exception)):
+            return False
+        return not self._has_reported_loss
 
     def _begin_block(self) -> None:
         if self._released:
@@ -199,9 +183,7 @@ class BaseLease:
         if self._has_block and self._loss() is None:
             raise Invalid("the lease is in a `with` block already, and this one would release it too early")
         self._has_block = True
-        if self._share.mode == "shared":
-            outer = [each for each in _outer_readers.get() if (lease := each()) and lease._is_in_use]
-            _outer_readers.set((*outer, self._ref)[-_MAX_OUTER_READERS:])
+        self._stop_keeping()  # the garbage collector may end the block of an abandoned generator or task
 
     def _release_failed(self, failure: Error, error: BaseException | None) -> None:
         """Only log the failure if the client goes on releasing, or if the block has an exception of its own."""
@@ -212,14 +194,9 @@ class BaseLease:
     def _is_own_loss(self, error: BaseException) -> bool:
         return isinstance(error, Lost) and error.lock in self.names
 
-    def _report_loss(
-        self, loss: Lost | None, released: bool, error: BaseException | None, broken_by: str | None
-    ) -> None:
-        """Report that the lease ended before its `with` block. An exception of the block comes first."""
-        if loss is None and not released:
-            loss = Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
-        if loss is None:
-            return
+    def _report_loss(self, loss: Lost | None, error: BaseException | None, broken_by: str | None) -> None:
+        """Report that the lease ended before the work did. An exception of the work comes first."""
+        loss = loss or Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
         if broken_by:
             raised = error or loss
             raised.args = (masked(f"{raised}; {broken_by}"),)
@@ -237,8 +214,26 @@ class BaseLease:
         return masked(f"<{type(self).__name__} {', '.join(self.names)}>")
 
 
+class _Kept:
+    """The leases that `acquire` has returned and nobody has released."""
+
+    def __init__(self) -> None:
+        self.leases: set[BaseLease] = set()
+        self._prune_at = 0
+
+    def add(self, lease: BaseLease) -> None:
+        """Keep a lease. Whenever their number has doubled, forget the lost ones, which nobody needs to release."""
+        if len(self.leases) >= self._prune_at:
+            self.leases.difference_update([each for each in self.leases.copy() if each._loss()])
+            self._prune_at = max(2 * len(self.leases), 64)
+        self.leases.add(lease)
+
+
+_kept = _Kept()
+
+
 class BaseLock(Generic[Held]):
-    """A request, with the leases of the `with` blocks that use it."""
+    """A request, with the leases that it has given out."""
 
     _foreign_exits = 0
     """How many blocks have ended in a thread or task that has no lease of this request."""
@@ -258,35 +253,54 @@ class BaseLock(Generic[Held]):
         options: Options,
         begin: Callable[[], _native.Call],
         share: Share = EXCLUSIVE,
+        *,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> None:
         self._client = client
         self._names = names
         self._options = options
         self._begin = begin
         self._share = share
+        self._in_transaction = in_transaction
+        self._checks_manually = check_manually
         self._in_blocks: list[Held] = []
+        self._acquired: dict[Any, object] = {}
+        """The leases of `acquire`, each with the thread or task that has asked for it."""
 
-    def _awaited_own_lock(self, caller: Caller) -> str | None:
-        """Return a lock of `caller` for which this request would wait without a limit."""
+    def _must_outlast_commit(self) -> bool:
+        """Return whether a lease that the running code takes now could protect rows, which a shared one cannot."""
+        if self._in_transaction or not self._share.is_for_one:
+            return False
+        is_inner_entry = self._share.mode == "reentrant" and self._names[0] in current_caller().holds
+        return not is_inner_entry
+
+    def _refuse_mistakes(self) -> None:
+        """Raise if the running code could only hang on this request, or would end it before its commit."""
+        if self._names and self._must_outlast_commit():
+            refuse_atomic_block(self._names[0])
         for name in self._names if self._options.wait is None else ():
-            leases = (lease() for lease in caller.leases.get(name, [])[:])
-            held = [lease for lease in leases if lease and lease._lasts_on(self._client)]
-            if not held:
-                continue
-            if self._share.is_blocked_by([lease._share for lease in held]):
-                return name
-            # A second reader queues behind any writer that waits for the first.
-            if any(lease._ref in _outer_readers.get() for lease in held):
-                return name
-        return None
+            refuse_deadlock(self._client, name, self._share, "pass the lease on, set `wait`, or use `locks.reentrant`")
 
-    def _warn_of_deadlock(self, caller: Caller) -> None:
-        # No exception: another thread may release the lease, or a time-out from outside may end the wait.
-        if name := self._awaited_own_lock(caller):
-            advice = "release it first, set `wait`, or use `locks.reentrant`"
-            if self._share.mode == "shared":
-                advice = "even inside another reader, a reader hangs once a writer waits, so reuse the first lease"
-            warn(f"deadlock: this thread or task holds {name!r} and now waits for it without a limit; {advice}")
+    def _refuse_blocking_mistakes(self) -> None:
+        """Do the same for a call that blocks its thread."""
+        self._refuse_mistakes()
+        for name in self._names if self._options.wait is None else ():
+            refuse_blocked_holder(self._client, name, self._share)
+
+    def _lease_to_release(self) -> Held | None:
+        """Return the caller's latest lease from `acquire`, or else one whose thread or task is over."""
+        acquired: list[tuple[Held, object]] = list(self._acquired.copy().items())
+        own = [lease for lease, owner in acquired if owner is running()]
+        if found := own or [lease for lease, owner in acquired if has_ended(owner)]:
+            return found[-1]
+        if acquired:
+            raise Invalid(
+                "another thread or task has acquired this request, so nothing was released; to release the lock "
+                "from here, call `release()` on the lease that `acquire()` has returned",
+                lock=self._names[0],
+            )
+        return None
 
     def _push(self, lease: Held) -> None:
         with self._guard:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import builtins
+import concurrent.futures
 import contextlib
 import inspect
 import sys
@@ -15,34 +16,44 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fencepost import _native, _shielded
-from fencepost._callers import current_caller
+from fencepost._callers import EXCLUSIVE, current_caller
 from fencepost._calls import run, run_async
+from fencepost._holds import Hold, refuse_blocked_holder, refuse_deadlock
 from fencepost._leases import logger
 from fencepost._options import Span
+from fencepost._transactions import TransactionGuard, refuse_atomic_block
 from fencepost._values import Codec, decode, encode
-from fencepost._warnings import warn
 from fencepost.errors import Busy, Error, Invalid, Lost, NoResult, Unavailable, _with_status
 
-_USE_SHIELD = "pass `shield=True` to `once`, so that the work goes on without its caller"
-_CLOSE_FIRST = "await `locks.aio.close()` before the event loop ends, with enough `stop_timeout`"
+_CLOSE_FIRST = "; await `locks.aio.close()` before the event loop ends, with enough `stop_timeout`"
 _KEY_IS_FREE = "the key is free, and a retry repeats all that the work has done"
 
 
 class Once:
     """One call of `once`."""
 
+    _transaction_guard: TransactionGuard | None = None
+
     def __init__(self, client: _native.Client, key: str, payload: object, codec: Codec[Any] | None) -> None:
         self._client = client
         self._key = key
+        self._lock = f"once/{key}"
         self._codec = codec
         self.payload = _bytes_or_json(payload)
 
-    def warn_of_deadlock(self, wait: Span | None) -> None:
-        """Warn if this call would wait without a limit for the work that has made it."""
-        keys = current_caller().once_keys if wait is None else []
-        if any(key == self._key and client.has_same_store(self._client) for client, key in keys):
-            advice = "give the inner call another key, or set `wait`"
-            warn(f"deadlock: this thread or task does the work of {self._key!r} and now waits for its result; {advice}")
+    def prepare(self, wait: Span | None, *, in_transaction: bool) -> None:
+        """Raise if this call could only hang, or would store its result before the commit of its work."""
+        if wait is None:
+            refuse_deadlock(self._client, self._lock, EXCLUSIVE, "give the inner call another key, or set `wait`")
+        if not in_transaction:
+            refuse_atomic_block(self._lock)
+            self._transaction_guard = TransactionGuard(self._lock)
+
+    def prepare_blocking(self, wait: Span | None, *, in_transaction: bool) -> None:
+        """Do the same for a call that blocks its thread."""
+        self.prepare(wait, in_transaction=in_transaction)
+        if wait is None:
+            refuse_blocked_holder(self._client, self._lock, EXCLUSIVE)
 
     @contextlib.contextmanager
     def beginning(self) -> Iterator[None]:
@@ -58,9 +69,10 @@ class Once:
         try:
             with self._working():
                 result = _without_generator(work())
-            if inspect.isawaitable(result):
-                kind = "a future, which can fail" if asyncio.isfuture(result) else "a coroutine, which has not run"
-                raise Invalid(f"the work is {kind}; {_KEY_IS_FREE}; await `locks.aio.once` instead")
+                if inspect.isawaitable(result):
+                    kind = "a future, which can fail" if asyncio.isfuture(result) else "a coroutine, which has not run"
+                    raise Invalid(f"the work is {kind}; {_KEY_IS_FREE}; await `locks.aio.once` instead")
+                _refuse_future(result)
         except BaseException:
             run(claim.leave())
             raise
@@ -78,19 +90,20 @@ class Once:
             text = run(_native.kept(self._client, self._key, self.payload))
         return self._first_result(text)
 
-    async def run_async(self, claim: _native.Work, work: Callable[[], object], advice: str = _USE_SHIELD) -> Any:
+    async def run_async(self, claim: _native.Work, work: Callable[[], object], advice: str = "") -> Any:
         """Do the work in this task. If that is cancelled, log the advice."""
         try:
             # A plain function has done its work by now, so it must not count as failed.
             with self._working():
                 pending = _without_generator(work())
                 result = await pending if inspect.isawaitable(pending) else pending
-            if inspect.iscoroutine(result):
-                result.close()
-                raise Invalid(f"the work returned a coroutine, which has not run; {_KEY_IS_FREE}; await it in the work")
+                if inspect.iscoroutine(result):
+                    result.close()
+                    raise Invalid(f"the work returned a coroutine, which has not run; {_KEY_IS_FREE}; await it there")
+                _refuse_future(result)
         except BaseException as error:
             if isinstance(error, asyncio.CancelledError):
-                logger.warning("%s: the work was cancelled halfway, so a retry does it again; %s", self._key, advice)
+                logger.warning("%s: the work was cancelled halfway, so a retry does it again%s", self._key, advice)
             await run_async(claim.leave())
             raise
 
@@ -107,13 +120,14 @@ class Once:
             text = await run_async(_native.kept(self._client, self._key, self.payload))
         return self._first_result(text)
 
-    async def run_shielded(self, claim: _native.Work, work: Callable[[], object]) -> Any:
-        """Do the work in a task that outlives this one."""
+    async def run_shielded(self, claim: _native.Work, work: Callable[[], object], *, outlives_caller: bool) -> Any:
+        """Do the work in a task that a cancellation of this one doesn't reach."""
         if not _shielded.may_begin(self._client):
             await run_async(claim.leave())
             message = "this program closes the store, so the work has not begun; repeat the call in another process"
             raise _with_status(503, Unavailable(message, lock=self._key))
-        return await _shielded.run(self._client, self._key, self.run_async(claim, work, _CLOSE_FIRST))
+        working = self.run_async(claim, work, _CLOSE_FIRST)
+        return await _shielded.run(self._client, self._key, working, outlives_caller=outlives_caller)
 
     def decode(self, text: str) -> Any:
         """Return the result that the store has kept."""
@@ -121,15 +135,17 @@ class Once:
 
     @contextlib.contextmanager
     def _working(self) -> Iterator[None]:
-        keys = current_caller().once_keys
-        keys.append((self._client, self._key))
+        hold = Hold(self._client, [self._lock], EXCLUSIVE, current_caller())
+        hold._mark_as_block()
         try:
             yield
+            if self._transaction_guard:
+                self._transaction_guard.check()
         except BaseException as error:
             _clear_http_status(error)
             raise
         finally:
-            keys.remove((self._client, self._key))
+            hold._give_up()
 
     def _encode(self, result: object) -> str | None:
         try:
@@ -189,6 +205,16 @@ def _clear_http_status(error: BaseException) -> None:
     elif sys.version_info >= (3, 11) and isinstance(error, builtins.BaseExceptionGroup):
         for each in error.exceptions:
             _clear_http_status(each)
+
+
+def _refuse_future(result: object) -> None:
+    """Raise if the work has only started something that can still fail, or has failed."""
+    if isinstance(result, (asyncio.Future, concurrent.futures.Future)):
+        has_succeeded = result.done() and not result.cancelled() and result.exception() is None
+        if not has_succeeded:
+            raise Invalid(
+                f"the work returned a future, which can fail; {_KEY_IS_FREE}; wait for its result in the work"
+            )
 
 
 def _without_generator(result: object) -> object:

@@ -7,6 +7,7 @@ import contextlib
 import functools
 import math
 import threading
+import time
 import weakref
 from collections.abc import Awaitable, Callable
 from typing import Any
@@ -15,6 +16,7 @@ import redis
 
 import fencepost
 from fencepost import _native
+from fencepost._callers import has_ended, running
 from fencepost._leases import logger, logging_errors
 
 # In seconds.
@@ -22,13 +24,32 @@ _MAX_RENEWAL_INTERVAL = 10
 _NOT_RENEWED = "the key of %s was not renewed: %s; the client tries again"
 
 
-class Hold:
+class BaseHold:
+    """A key that one object has acquired."""
+
+    def __init__(self, lock: Any) -> None:
+        self.token = lock.local.token
+        self.renew = _renewal(lock)
+        self.expires = time.monotonic() + (lock.timeout or math.inf)
+        """When the key would expire with redis-py, which doesn't renew it."""
+        self._owner = running()
+
+    def extend(self, seconds: float, replace_ttl: bool) -> None:
+        """Note that the program has extended the key."""
+        now = time.monotonic()
+        self.expires = (now if replace_ttl else max(self.expires, now)) + seconds
+
+    def is_left_to_caller(self) -> bool:
+        """Return False if another thread or task, which shares the lock object, may still release the key."""
+        return self._owner is running() or has_ended(self._owner)
+
+
+class Hold(BaseHold):
     """A lease, and a thread that renews the key."""
 
     def __init__(self, lock: Any, lease: fencepost.Lease) -> None:
         self.lease = lease
-        self.token = lock.local.token
-        self.renew = _renewal(lock)
+        super().__init__(lock)
         self.ended = threading.Event()
         weakref.finalize(self, self.ended.set).atexit = False
         threading.Thread(
@@ -36,13 +57,12 @@ class Hold:
         ).start()
 
 
-class AsyncHold:
+class AsyncHold(BaseHold):
     """A lease, and a task that renews the key."""
 
     def __init__(self, lock: Any, lease: fencepost.aio.Lease) -> None:
         self.lease = lease
-        self.token = lock.local.token
-        self.renew = _renewal(lock)
+        super().__init__(lock)
         task = asyncio.ensure_future(_keep_async(lease, self.renew, _interval(lock)))
         self.stop = weakref.finalize(self, _stop, task, lease)
         self.stop.atexit = False
@@ -51,7 +71,7 @@ class AsyncHold:
 def release(lease: fencepost.Lease) -> None:
     """Release the lease, in the background if the store is unreachable."""
     with logging_errors():
-        lease.release()
+        lease._release()
     lease._native.abandon()
 
 
@@ -59,7 +79,7 @@ async def release_async(lease: fencepost.aio.Lease) -> None:
     """Like `release`, for asyncio. The client also releases the lease if the task is cancelled."""
     try:
         with logging_errors():
-            await lease.release()
+            await lease._release()
     finally:
         lease._native.abandon()
 
@@ -79,7 +99,6 @@ def _keep(lease: fencepost.Lease, renew: Callable[[], object], pause: float, end
     while not ended.wait(pause) and not lease.lost.is_set():
         try:
             if not renew():
-                lease._disregard_transactions()
                 return release(lease)  # the key was deleted, which frees a lock of redis-py
         except redis.RedisError as error:
             logger.warning(_NOT_RENEWED, lease.name, error)
@@ -90,7 +109,6 @@ async def _keep_async(lease: fencepost.aio.Lease, renew: Callable[[], Awaitable[
     while not await lease.lost.wait(pause):
         try:
             if not await renew():
-                lease._disregard_transactions()
                 return await release_async(lease)  # the key was deleted, which frees a lock of redis-py
         except redis.RedisError as error:
             logger.warning(_NOT_RENEWED, lease.name, error)

@@ -40,6 +40,7 @@ class ReadWrite(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        check_manually: bool = False,
     ) -> Request:
         """Request the lock for reading, which shares it with other readers. The options are those of `Locks.lock`.
 
@@ -52,6 +53,7 @@ class ReadWrite(Generic[Request]):
             chosen,
             lambda: self._client.read(self._owner(), self._name, chosen),
             Share("shared"),
+            check_manually=check_manually,
         )
 
     def write(
@@ -61,11 +63,18 @@ class ReadWrite(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> Request:
         """Request the lock for writing, which excludes everybody else. The options are those of `Locks.lock`."""
         chosen = options(ttl, wait, max_hold, labels)
         return self._request(
-            self._client, (self._name,), chosen, lambda: self._client.write(self._owner(), self._name, chosen)
+            self._client,
+            (self._name,),
+            chosen,
+            lambda: self._client.write(self._owner(), self._name, chosen),
+            in_transaction=in_transaction,
+            check_manually=check_manually,
         )
 
 
@@ -87,6 +96,8 @@ class BaseElection(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> Request:
         """Request the leadership. Use the result like a lock: you lead for as long as you hold it.
 
@@ -95,7 +106,12 @@ class BaseElection(Generic[Request]):
         """
         chosen = options(ttl, wait, max_hold, labels)
         return self._request(
-            self._client, (self._name,), chosen, lambda: self._client.campaign(self._name, word, priority, chosen)
+            self._client,
+            (self._name,),
+            chosen,
+            lambda: self._client.campaign(self._name, word, priority, chosen),
+            in_transaction=in_transaction,
+            check_manually=check_manually,
         )
 
 
@@ -115,6 +131,8 @@ class BaseLocks(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> Request:
         """Request the lock `name`, which only one holder can have at a time. Use the result in a `with` statement.
 
@@ -124,13 +142,32 @@ class BaseLocks(Generic[Request]):
         - `max_hold`: how long the lease may last with all its renewals. Set it so that work that hangs cannot keep the
           lock for ever.
         - `labels`: strings that other people see when they list the holders, such as a request id.
+        - `in_transaction`: set it if the lock protects no rows, such as a lock around a file. Otherwise it raises
+          `Invalid` rather than end before a transaction of Django or SQLAlchemy has committed.
+        - `check_manually`: set it if an `async with` block must not be cancelled when the lease is lost. As in a
+          thread, the block then runs to its end and raises `Lost` there, unless you call `lease.check()` earlier.
 
         A duration can be a number of seconds, a `timedelta`, or a string such as "1m30s".
         """
         chosen = options(ttl, wait, max_hold, labels)
-        return self._request(self._client, (name,), chosen, lambda: self._client.lock(name, chosen))
+        return self._request(
+            self._client,
+            (name,),
+            chosen,
+            lambda: self._client.lock(name, chosen),
+            in_transaction=in_transaction,
+            check_manually=check_manually,
+        )
 
-    def reentrant(self, name: str, *, ttl: Span | None = None, wait: Span | None = None) -> Request:
+    def reentrant(
+        self,
+        name: str,
+        *,
+        ttl: Span | None = None,
+        wait: Span | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
+    ) -> Request:
         """Request a lock that the same thread or task can take again while it holds it, like a `threading.RLock`.
 
         All entries share the fence and the TTL of the first, and the last one to leave releases the lock.
@@ -140,7 +177,15 @@ class BaseLocks(Generic[Request]):
         def enter() -> _native.Call:
             return self._client.enter(current_caller().reentrant(self._client), name, chosen)
 
-        return self._request(self._client, (name,), chosen, enter, Share("reentrant"))
+        return self._request(
+            self._client,
+            (name,),
+            chosen,
+            enter,
+            Share("reentrant"),
+            in_transaction=in_transaction,
+            check_manually=check_manually,
+        )
 
     def read_write(self, name: str) -> ReadWrite[Request]:
         """Return the read-write lock `name`, for data that many may read at once but only one may change."""
@@ -156,6 +201,8 @@ class BaseLocks(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> Request:
         """Request permits of a semaphore, which lets up to `limit` holders work at once across all your processes.
 
@@ -167,7 +214,13 @@ class BaseLocks(Generic[Request]):
             raise Invalid(f"a semaphore cannot give {permits} of {limit} permits; both must be positive")
         share = Share("permits", permits, limit)
         return self._request(
-            self._client, (name,), chosen, lambda: self._client.permits(name, limit, permits, chosen), share
+            self._client,
+            (name,),
+            chosen,
+            lambda: self._client.permits(name, limit, permits, chosen),
+            share,
+            in_transaction=in_transaction,
+            check_manually=check_manually,
         )
 
     def several(
@@ -178,6 +231,8 @@ class BaseLocks(Generic[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
+        check_manually: bool = False,
     ) -> Request:
         """Request several locks together, such as both accounts of a transfer. You get all of them or none.
 
@@ -186,7 +241,14 @@ class BaseLocks(Generic[Request]):
         if isinstance(names, str):
             raise Invalid(f"{names!r} is one name, and each of its letters would be a lock; pass a list of names")
         wanted, chosen = list(names), options(ttl, wait, max_hold, labels)
-        return self._request(self._client, wanted, chosen, lambda: self._client.several(wanted, chosen))
+        return self._request(
+            self._client,
+            wanted,
+            chosen,
+            lambda: self._client.several(wanted, chosen),
+            in_transaction=in_transaction,
+            check_manually=check_manually,
+        )
 
 
 def valid_name(foreign: bytes) -> str:

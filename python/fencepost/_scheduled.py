@@ -12,6 +12,7 @@ from fencepost import _celery, _native
 from fencepost._decorators import NameFrom, Naming, check_arguments
 from fencepost._leases import logger
 from fencepost._options import Options, Span
+from fencepost._transactions import refuse_atomic_block
 from fencepost.errors import Error, Invalid
 
 Expressions = Union[str, Sequence[str]]
@@ -53,6 +54,8 @@ class Scheduled:
         retry_pause: Span,
         allowed_delay: Span | None,
         options: Options,
+        *,
+        in_transaction: bool,
     ) -> None:
         if not isinstance(schedule, Sequence):
             raise Invalid(f"the job needs a cron expression, as in `{_USAGE}`")
@@ -62,6 +65,7 @@ class Scheduled:
         expression = schedule if isinstance(schedule, str) else "; ".join(schedule)
         self._native = _native.Schedule(expression, _name_of(time_zone), attempts, retry_pause, allowed_delay)
         self.options = options
+        self.in_transaction = in_transaction
         for warning in self._native.warnings():
             logger.warning("%s", warning)
 
@@ -73,6 +77,7 @@ class Scheduled:
 
     def timer(self, client: _native.Client, name: str) -> _native.Timer:
         """Return a timer for the ticks from now on."""
+        self._refuse_atomic_block(name)
         return self._native.timer(client, name, self.options)
 
     def begin(self, client: _native.Client, name: str) -> _native.Call:
@@ -80,7 +85,12 @@ class Scheduled:
 
         The pair is a lease and a `TickRun`, or, if the tick needs no run, whether it has succeeded and the reason.
         """
+        self._refuse_atomic_block(name)
         return self._native.begin(client, name, self.options)
+
+    def _refuse_atomic_block(self, name: str) -> None:
+        if not self.in_transaction:
+            refuse_atomic_block(name)
 
     @staticmethod
     def is_due(name: str, lease_or_success: object, why: object) -> bool:

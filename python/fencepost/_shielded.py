@@ -1,4 +1,9 @@
-"""Work of `once` that outlives its caller, and how a shutdown waits for it."""
+"""Work of `once` that goes on when its caller is cancelled, and how a shutdown waits for it.
+
+By default the cancelled caller waits for the work, which may be using its database session. With `shield=True`, the
+caller leaves at once. Either way the work needs its own task: within the caller's, we could not tell a cancellation
+from outside from a timeout that the work has set itself.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +12,11 @@ import functools
 import sys
 from collections.abc import Coroutine
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakSet
 
 from fencepost import _django_connections, _native
+from fencepost._callers import current_caller
 from fencepost._calls import run_async
 from fencepost._leases import logger
 from fencepost._masking import masked
@@ -34,10 +40,11 @@ def may_begin(client: _native.Client) -> bool:
     return client not in _closing or _is_inside.get()
 
 
-async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result]) -> Result:
+async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result], *, outlives_caller: bool) -> Result:
     """Await the work in a task of its own, which goes on if the caller is cancelled."""
     outside = _is_inside.set(True)
-    task = asyncio.create_task(work, name=masked(f"once/{key}"))
+    task = cast("asyncio.Task[Result]", (asyncio.ensure_future if outlives_caller else current_caller().delegate)(work))
+    task.set_name(masked(f"once/{key}"))
     _is_inside.reset(outside)
     _running[task] = client
 
@@ -46,7 +53,7 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     task.add_done_callback(lambda _: timer.cancel())
 
     try:
-        await (until_ended(task) if _needs_its_caller() else asyncio.wait([task]))
+        await (asyncio.wait([task]) if outlives_caller and not _needs_its_caller() else until_ended(task))
     except asyncio.CancelledError:
         task.add_done_callback(functools.partial(_log_failure, key))
         _django_connections.return_to_pool_after(task)
@@ -115,4 +122,4 @@ def _unfinished(client: _native.Client) -> list[asyncio.Task[Any]]:
 
 def _log_failure(key: str, task: asyncio.Task[Any]) -> None:
     if not task.cancelled() and (error := task.exception()) is not None:
-        logger.error("%s: the work has failed after its caller left", key, exc_info=error)
+        logger.error("%s: the work has failed after its caller was cancelled", key, exc_info=error)

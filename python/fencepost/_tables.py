@@ -104,7 +104,7 @@ class Database(abc.ABC):
             return self._declare(postgres_fences(mode, fences))
         text = _setting(mode, fences)
         setting = f"CONCAT(@fencepost_transaction, X'{text.encode().hex()}')"  # names are the user's text
-        # Without the transaction's number, a table of 0.1.2 rejects the writes. It would use only the first fence.
+        # Without the transaction's number, an older table rejects the writes, rather than use only the first fence.
         several = f"SELECT {setting}, NULL INTO @fencepost_leases, @fencepost_transaction"
         one = f"SELECT {setting} INTO @fencepost_leases"
         first_fence = next(iter(fences.values()))

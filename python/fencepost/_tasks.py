@@ -20,7 +20,10 @@ async def until_ended(*tasks: asyncio.Future[Any]) -> None:
     try:
         await asyncio.wait(tasks)
     except asyncio.CancelledError:
-        while not all(task.done() for task in tasks):
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait(tasks)
+        # AnyIO would repeat its cancellation at each turn of the event loop, and so keep a core busy.
+        anyio = sys.modules.get("anyio")
+        with anyio.CancelScope(shield=True) if anyio else contextlib.nullcontext():
+            while not all(task.done() for task in tasks):
+                with contextlib.suppress(asyncio.CancelledError):
+                    await asyncio.wait(tasks)
         raise

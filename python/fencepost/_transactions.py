@@ -1,24 +1,31 @@
-"""Finds the open transactions of Django and SQLAlchemy. It imports neither, since the program may not use them.
+"""Keeps a lock or `once` from ending before the transaction that it protects.
 
-A lock that ends before such a transaction commits protects nothing: the next holder reads the old rows. So a
-lease asks `open_transactions` when it begins, and warns at its release if one of them is still open. Django lists its
-open `atomic` blocks, whereas for SQLAlchemy, listeners record the transactions and the writes as they happen.
+Otherwise the next holder would read the old rows, or a retry would get the result of work that was rolled back.
+
+Django's `atomic` blocks are explicit, so we refuse to begin inside one, before anything has happened. SQLAlchemy begins
+a transaction with any query, and the program may still commit it in time. There, listeners record the writes, and we
+raise at the end if some are not committed. We import neither library, since the program may not use them.
+
+Rejected: holding the lock until the commit. Django has no hook for a rollback, and two locks that are taken one after
+the other would become nested, which can deadlock.
 """
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-import functools
 import re
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextvars import ContextVar
-from typing import Any, NamedTuple
-from weakref import WeakKeyDictionary, WeakSet, ref
+from typing import Any
+from weakref import WeakKeyDictionary, ref
 
 from fencepost import _django_connections
-from fencepost._callers import Caller, current_caller
+from fencepost._callers import is_current, running
+from fencepost.errors import Invalid
 
+_UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
 _WRITE = re.compile(
     r"\s*(?:/\*.*?\*/\s*)?(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH\b.*\b(?:INSERT INTO|DELETE FROM|SET))\b",
     re.IGNORECASE | re.DOTALL,
@@ -28,48 +35,68 @@ is_in_test = False
 """Whether a `MemoryStore` is active."""
 
 _is_watching = False
-# A context variable, since FastAPI runs a blocking endpoint in another thread than the dependency with the lock.
-_work_under_leases: ContextVar[tuple[ref[Work], ...]] = ContextVar("fencepost_work", default=())
+# Context variables, since FastAPI runs a blocking endpoint in another thread than the dependency with the lock.
+_guards: ContextVar[tuple[ref[TransactionGuard], ...]] = ContextVar("fencepost.guards", default=())
+_begun: ContextVar[tuple[tuple[ref[Any], ref[Any]], ...]] = ContextVar("fencepost.transactions", default=())
+"""The transactions that sessions have begun, each with its thread or task."""
 _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 """The session of each connection."""
-_of_tests: WeakSet[Any] = WeakSet()
-"""The connections whose transaction surrounds a test's session. The test rolls it back, so no commit is missing."""
 
 
-class Transaction(NamedTuple):
-    """A transaction that must not outlast a lock."""
+def refuse_atomic_block(name: str) -> None:
+    """Raise if this thread is inside an `atomic` block of Django, other than those that a `TestCase` rolls back."""
+    for connection in _django_connections.of_this_thread():
+        if not all(block._from_testcase for block in getattr(connection, "atomic_blocks", ())):
+            raise Invalid(
+                f"{name!r} would end before Django commits the open transaction, so others could act on rows that "
+                "are not committed; put `atomic` inside it, and with ATOMIC_REQUESTS, mark the view "
+                f"`@transaction.non_atomic_requests`; {_UNLESS_NO_ROWS}",
+                lock=name,
+            )
 
-    description: str
-    remedy: str
-    is_open: Callable[[], bool]
 
+class TransactionGuard:
+    """Records the writes of SQLAlchemy under one lock, for as long as something refers to it."""
 
-class Work:
-    """The sessions and writes of SQLAlchemy under one lease. The listeners fill it while the lease keeps it alive."""
+    def __init__(self, name: str) -> None:
+        watch_sqlalchemy()
+        self._name = name
+        self._ref = ref(self)
+        # Each with the thread or task that has used it.
+        self.sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+        self.writers: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+        if not _is_watching:
+            return
+        _guards.set((*(guard for guard in _guards.get() if guard()), self._ref))
+        # `Session.delete` fires no event, so we watch the caller's open sessions from the start.
+        for transaction, runner in _open_transactions():
+            if is_current(runner()) and not has_changes(transaction.session):
+                self.sessions[transaction.session] = runner
 
-    def __init__(self) -> None:
-        self.sessions: WeakSet[Any] = WeakSet()
-        self.writers: WeakSet[Any] = WeakSet()
-        """The transactions that have sent a write."""
-        _work_under_leases.set((*(work for work in _work_under_leases.get() if work()), ref(self)))
+    def check(self) -> None:
+        """Raise if a transaction would outlast the lock."""
+        refuse_atomic_block(self._name)
+        if self._ref in _guards.get() and self._has_uncommitted_writes():
+            raise Invalid(
+                f"{self._name!r} ends before SQLAlchemy has committed the writes that were made under it, so others "
+                "could act on the old rows; roll them back, and call `session.commit()` before it ends (with FastAPI, "
+                f"in the endpoint); {_UNLESS_NO_ROWS}",
+                lock=self._name,
+            )
 
-    def is_uncommitted(self) -> bool:
-        """Return whether a write is sent and not committed, or not even sent."""
+    def _has_uncommitted_writes(self) -> bool:
         with contextlib.suppress(RuntimeError):  # another thread is still at work
-            return any(writer.is_active for writer in self.writers) or any(map(has_changes, self.sessions))
+            has_sent_writes = any(writer.is_active for writer in _of_finished_work(self.writers))
+            return has_sent_writes or any(map(has_changes, _of_finished_work(self.sessions)))
         return False
 
 
-def open_transactions(caller: Caller) -> list[Transaction]:
-    """Return the open transactions of the running thread or task, and one that stands for its writes from now on."""
-    watch_sqlalchemy()
-    found = list(_of_django()) if "django.db.transaction" in sys.modules else []
-    if caller.transactions:
-        found += _of_sqlalchemy(caller)
-    if _is_watching:
-        remedy = "commit before the lock ends; with FastAPI, commit in the endpoint"
-        found.append(Transaction("SQLAlchemy that has uncommitted writes", remedy, Work().is_uncommitted))
-    return found
+def _of_finished_work(used: WeakKeyDictionary[Any, ref[Any]]) -> Iterator[Any]:
+    """Leave out what belongs to a task that was started under the lock and goes on in the background."""
+    for each, user in list(used.items()):
+        runner = user()
+        if not asyncio.isfuture(runner) or runner.done() or is_current(runner):
+            yield each
 
 
 def has_changes(session: Any) -> bool:
@@ -90,7 +117,7 @@ def is_autocommit(connection: Any) -> bool:
 
 
 def watch_sqlalchemy() -> None:
-    """Record from now on which thread or task begins each transaction. SQLAlchemy has no list of them."""
+    """Record from now on what sessions and connections do, since SQLAlchemy has no list of them."""
     global _is_watching
     if _is_watching or "sqlalchemy" not in sys.modules:
         return
@@ -103,39 +130,45 @@ def watch_sqlalchemy() -> None:
         from sqlalchemy import orm
 
         _is_watching = True
-        events.listen(engines.Engine, "begin", _note_connection)
         events.listen(engines.Engine, "after_cursor_execute", _note_statement)
         events.listen(orm.Session, "after_begin", _note_owner)
-        # A session sends nothing to a connection before its first statement.
-        events.listen(orm.Session, "after_transaction_create", _note_session)
+        # A session sends its changes only when it flushes them.
+        events.listen(orm.Session, "after_transaction_create", _note_transaction)
+        events.listen(orm.Session, "after_attach", _note_session)
+        for change in ("set", "append", "remove", "modified"):
+            events.listen(orm.attributes.QueryableAttribute, change, _note_change, raw=True)
 
 
-def _note_connection(connection: Any) -> None:
-    if not is_autocommit(connection):
-        current_caller().transactions.add(connection)
-
-
-def _note_session(session: object, transaction: Any) -> None:
+def _note_transaction(session: object, transaction: Any) -> None:
     if transaction.parent is None:
-        current_caller().transactions.add(transaction)
-        for work in _current_work():
-            work.sessions.add(session)
+        still_open = ((ref(each), runner) for each, runner in _open_transactions())
+        _begun.set((*still_open, (ref(transaction), ref(running()))))
+        _note_session(session)
+
+
+def _note_session(session: object, *_: object) -> None:
+    for guard in _current_guards():
+        guard.sessions[session] = ref(running())
+
+
+def _note_change(state: Any, *_: object) -> None:
+    if _guards.get() and (session := state.session) is not None:
+        _note_session(session)
 
 
 def _note_owner(session: Any, _transaction: object, connection: Any) -> None:
     _sessions[connection] = ref(session)
-    if is_in_test and session.bind is connection:
-        _of_tests.add(connection)
 
 
 def _note_statement(connection: Any, _cursor: object, statement: str, *_: object) -> None:
-    for work in _current_work():
+    for guard in _current_guards():
         # The session's transaction may have begun before the lock, in another thread.
         if (session := session_of(connection)) is not None:
-            work.sessions.add(session)
+            guard.sessions[session] = ref(running())
         if _WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection):
-            # In a test, the session's commit can leave the connection's transaction open.
-            work.writers.add((session and session.get_transaction()) or connection.get_transaction())
+            # A test may wrap its session in a transaction that it never commits.
+            writer = (is_in_test and session and session.get_transaction()) or connection.get_transaction()
+            guard.writers[writer] = ref(running())
 
 
 def session_of(connection: Any) -> Any:
@@ -143,27 +176,9 @@ def session_of(connection: Any) -> Any:
     return _sessions[connection]() if connection in _sessions else None
 
 
-def _current_work() -> Iterator[Work]:
-    return filter(None, (work() for work in _work_under_leases.get()))
+def _current_guards() -> Iterator[TransactionGuard]:
+    return filter(None, (guard() for guard in _guards.get()))
 
 
-def _of_sqlalchemy(caller: Caller) -> Iterator[Transaction]:
-    for noted in list(caller.transactions):
-        transaction = noted.get_transaction() if hasattr(noted, "get_transaction") else noted
-        if transaction is not None and transaction.is_active:
-            remedy = "commit before the lock ends, or end the transaction before you take the lock"
-            yield Transaction(
-                "SQLAlchemy that began before it", remedy, functools.partial(_is_active, ref(transaction), ref(noted))
-            )
-
-
-def _is_active(transaction: ref[Any], owner: ref[Any]) -> bool:
-    return bool(getattr(transaction(), "is_active", False)) and owner() not in _of_tests
-
-
-def _of_django() -> Iterator[Transaction]:
-    for connection in _django_connections.of_this_thread():
-        blocks = getattr(connection, "atomic_blocks", [])
-        if outermost := next((block for block in blocks if not block._from_testcase), None):
-            remedy = "take the lock outside `atomic`; with ATOMIC_REQUESTS, mark the view `non_atomic_requests`"
-            yield Transaction("Django that began before it", remedy, functools.partial(blocks.__contains__, outermost))
+def _open_transactions() -> list[tuple[Any, ref[Any]]]:
+    return [(each, runner) for begun, runner in _begun.get() if (each := begun()) and each.is_active]

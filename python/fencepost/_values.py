@@ -29,12 +29,13 @@ class OnceOptions(TypedDict, total=False):
     wait: Span | None
     max_hold: Span | None
     labels: Mapping[str, str] | None
+    in_transaction: bool
 
 
 class AioOnceOptions(OnceOptions, total=False):
     """The same for asyncio."""
 
-    shield: bool
+    shield: bool | None
 
 
 def encode(value: object) -> str:

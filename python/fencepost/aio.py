@@ -8,21 +8,24 @@ import functools
 import inspect
 import json
 import random
+import sys
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Mapping, Sequence
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _celery, _native, _shielded
 from fencepost._aio_jobs import Jobs, until_lost
-from fencepost._callers import current_caller
+from fencepost._callers import current_caller, running
 from fencepost._calls import run_async as run
 from fencepost._decorators import NameFrom, Naming, check_arguments, is_success
+from fencepost._holds import entering_frames, is_generator
 from fencepost._leases import BaseLease, BaseLock, logging_errors
 from fencepost._once import Once
 from fencepost._options import Span, options
 from fencepost._process import opens
 from fencepost._requests import BaseElection
 from fencepost._resuming import AsyncResuming
+from fencepost._stopping import Stopper
 from fencepost._tasks import until_ended
 from fencepost._values import AioOnceOptions, Codec, Plain, encode_for_cell
 from fencepost.errors import Busy, Error, Lost
@@ -39,9 +42,10 @@ Result = TypeVar("Result")
 class Lease(BaseLease):
     """A lock that you have acquired. The client renews it in the background until you release it.
 
-    Renewals continue even while your own code keeps Python busy. Keep a reference to the lease, because the client
-    releases one that nothing refers to, and warns about it.
+    Renewals continue even while your own code keeps Python busy.
     """
+
+    _stopper: Stopper | None = None
 
     @property
     def lost(self) -> Loss:
@@ -49,17 +53,42 @@ class Lease(BaseLease):
         return Loss(self)
 
     async def release(self) -> bool:
-        """Release the lock, so that the next waiter gets it. Return False if the lease had already ended.
+        """Release the lock, so that the next waiter gets it. Raise `Lost` if the lease had already ended.
 
-        If the release at the end of a `with` block has failed, the client keeps trying in the background, and a later
-        call returns False.
+        A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
+        if not self._is_in_use:
+            return await self._release()
+        error, loss = self._error_of_work(), self._loss()
+        if loss is None and await self._release():
+            if error is None:
+                self._check_committed()
+            return True
+        await self._drop(loss)
+        if self._is_news(error):
+            self._report_loss(loss, None, await self._broken_by())
+        return False
+
+    async def _release(self) -> bool:
         self._give_up()
         released: bool = await run(self._native.release())
         self._released |= released
-        if released:
-            self._warn_of_open_transaction()
         return released
+
+    async def _drop(self, loss: Lost | None) -> None:
+        """Leave what is still held to the client. After the loss of one of several locks, release the others first."""
+        try:
+            if loss and len(self.names) > 1:
+                with contextlib.suppress(Error):
+                    await self._release()
+        finally:
+            self._native.abandon()  # the program may keep this object
+            self._give_up()
+
+    async def _broken_by(self) -> str | None:
+        with contextlib.suppress(Error):
+            return cast("str | None", await run(self._native.broken_by()))
+        return None
 
     async def run(self, work: Awaitable[Result]) -> Result:
         """Await `work` and return its result. If the lease is lost meanwhile, cancel the work and raise `Lost`.
@@ -68,6 +97,10 @@ class Lease(BaseLease):
         has always stopped when this call ends, even if the calling task was cancelled. It counts as part of that task,
         so it can enter the task's re-entrant locks.
         """
+        with self._stopper.paused() if self._stopper else contextlib.nullcontext():
+            return await self._run(work)
+
+    async def _run(self, work: Awaitable[Result]) -> Result:
         if inspect.iscoroutine(work) and self._loss() is not None:
             work.close()  # an eager task would start the work before the check below
             self.check()
@@ -89,35 +122,39 @@ class Lease(BaseLease):
         self._begin_block()
         if self._loss() is not None:
             await self.__aexit__(None, None, None)  # raises `Lost`
+        frames = entering_frames(sys._getframe())
+        if not is_generator(frames[-1]):
+            self._mark_as_block()
+        if not self._checks_manually:
+            self._stopper = Stopper.of_block(self, frames)
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None
     ) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
+        stopper, self._stopper = self._stopper, None
+        stopped = stopper.end(error) if stopper else None
+        await self._end_block(stopped or error)
+        if stopped:
+            raise stopped from None
+
+    async def _end_block(self, error: BaseException | None) -> None:
         if self._released:
             return
-        if error is not None:
-            self._disregard_transactions()
-        loss, released = self._loss(), True
+        loss = self._loss()
+        is_lost = loss is not None
         try:
-            if loss is None:
-                try:
-                    released = await self.release()
-                except Error as failure:
-                    self._release_failed(failure, error)
-            elif len(self.names) > 1:
-                # The client may still hold the other locks.
-                with contextlib.suppress(Error):
-                    await self.release()
+            is_lost = is_lost or not await self._release()
+        except Error as failure:
+            self._release_failed(failure, error)
         finally:
-            self._native.abandon()  # the variable after `as` outlives the block
-            self._give_up()
-        broken_by = None
-        if (loss or not released) and (error is None or self._is_own_loss(error)):
-            with contextlib.suppress(Error):
-                broken_by = await run(self._native.broken_by())
-        self._report_loss(loss, released, error, broken_by)
+            await self._drop(loss)
+        if is_lost:
+            is_about_loss = error is None or self._is_own_loss(error)
+            self._report_loss(loss, error, await self._broken_by() if is_about_loss else None)
+        elif error is None:
+            self._check_committed()
 
     async def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -147,23 +184,38 @@ class Loss:
 class Lock(BaseLock[Lease]):
     """A request for a lock, which does nothing until you use it in an `async with` statement or await `acquire`.
 
+    If the lease is lost, the block is cancelled and raises `Lost`, unless it is in an asynchronous generator or you
+    have set `check_manually`.
+
     Tasks can share a request, since each block takes its own lease. In an asynchronous generator, write `async with
     await request.acquire():` instead.
     """
 
-    async def acquire(self) -> Lease:
-        """Take the lock. Raise `Busy` if another client holds it until the wait timeout expires.
+    def acquire(self) -> Coroutine[Any, Any, Lease]:
+        """Await this to take the lock. Raise `Busy` if another client holds it until the wait timeout expires.
 
-        Keep the lease: the client releases the lock as soon as nothing refers to it.
+        The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
+        return self._acquire(running())  # `asyncio.wait_for` may run the coroutine in another task
+
+    def release(self) -> Coroutine[Any, Any, bool]:
+        """Await this to release the lease that this task has got from `acquire`, as `Lease.release` does."""
+        lease = self._lease_to_release()  # now, since `asyncio.shield` runs the coroutine in another task
+        return lease.release() if lease else asyncio.sleep(0, False)
+
+    async def _acquire(self, owner: object) -> Lease:
+        lease = await self._take()
+        lease._keep(owner)
+        return lease
+
+    async def _take(self) -> Lease:
+        """Return a lease that the client releases as soon as nothing refers to it."""
         call = self._begin()
-        caller = current_caller()
-        if caller.leases:
-            self._warn_of_deadlock(caller)
-        return Lease(await run(call), self, caller)
+        self._refuse_mistakes()
+        return Lease(await run(call), self, current_caller())
 
     async def __aenter__(self) -> Lease:
-        lease = await (await self.acquire()).__aenter__()
+        lease = await (await self._take()).__aenter__()
         self._push(lease)
         return lease
 
@@ -295,11 +347,12 @@ class Locks(Jobs[Lock]):
         payload: object = None,
         keep_for: Span | None = None,
         again: bool = False,
-        shield: bool = False,
+        shield: bool | None = None,
         ttl: Span | None = None,
         wait: Span | None = 0,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
     ) -> Any:
         """Do `work` once for `key`, and give its result to every later call with that key.
 
@@ -313,32 +366,43 @@ class Locks(Jobs[Lock]):
         - `codec`: two functions that convert the result to a JSON value and back, such as `(str, Decimal)`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
+        - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
+          result before a transaction of Django or SQLAlchemy has committed.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
 
-        Cancelling the call cancels the work, so a retry does it again. In a web handler, set `shield`: work that has
-        begun then continues in its own task, and `close` waits for it. Such work must open its own database session,
-        because the request's session ends with the request. Below a sync-only Django middleware, the ORM needs the
-        caller's thread, so there a cancelled call waits for the work.
+        The work runs in a task of its own. If the call is cancelled after the work has begun, it waits until the result
+        is stored and only then raises `CancelledError`, so put any timeout inside the work. With `shield=True`, the
+        call ends at once while the work goes on, so the work must not use the request's database session. (Below a
+        sync-only Django middleware it still waits, since the ORM needs the caller's thread.) With `shield=False`, the
+        work runs in the caller's task and is cancelled with it, so a retry does it again.
         """
         call = Once(self._client, key, payload, codec)
-        call.warn_of_deadlock(wait)
+        call.prepare(wait, in_transaction=in_transaction)
         chosen = options(ttl, wait, max_hold, labels)
         with call.beginning():
             begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
         if not isinstance(begun, _native.Work):
             return call.decode(begun)
-        return await (call.run_shielded(begun, work) if shield else call.run_async(begun, work))
+        if shield is False:
+            return await call.run_async(begun, work)
+        return await call.run_shielded(begun, work, outlives_caller=bool(shield))
 
     def once_per(
-        self, period: Span, name: str | None = None, *, name_from: NameFrom = None, retry_failed: bool = False
+        self,
+        period: Span,
+        name: str | None = None,
+        *,
+        name_from: NameFrom = None,
+        retry_failed: bool = False,
+        in_transaction: bool = False,
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result | None]]]:
         """Decorate a function so that it runs at most once in each `period`, however many hosts call it.
 
         Use it when every host has a timer for the same job, and make the period a little shorter than the timer's
         interval. The first call in a period runs the function, and the others return None. A failed run uses up the
-        period too, unless you set `retry_failed`.
+        period too, unless you set `retry_failed`. `in_transaction` is as in `lock`.
 
         The function runs under a lock that is named as with `exclusive`, and each name has its own period, so a
         function with parameters needs `name` or `name_from`. Runs are recorded for `fencepost jobs` only if the name
@@ -356,7 +420,7 @@ class Locks(Jobs[Lock]):
                 title = naming.of_call(*args, **given)
                 # The call claims its turn under the lock, so no other call can start while this one works.
                 try:
-                    lease = await self.lock(title, wait=0).acquire()
+                    lease = await self.lock(title, wait=0, in_transaction=in_transaction, check_manually=True)._take()
                 except Busy:
                     if _celery.is_undone(title):
                         raise
@@ -395,6 +459,7 @@ class Locks(Jobs[Lock]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result]]]:
         """Decorate a function so that only one call runs at a time, across all your processes.
 
@@ -413,8 +478,16 @@ class Locks(Jobs[Lock]):
             @functools.wraps(function)
             async def run_alone(*args: Given.args, **given: Given.kwargs) -> Result:
                 title = naming.of_call(*args, **given)
-                lock = self.lock(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
-                async with await lock.acquire() as lease:
+                lock = self.lock(
+                    title,
+                    ttl=ttl,
+                    wait=wait,
+                    max_hold=max_hold,
+                    labels=labels,
+                    in_transaction=in_transaction,
+                    check_manually=True,
+                )
+                async with lock as lease:
                     return await until_lost(lease, functools.partial(function, *args, **given))
 
             return naming.note(self._client, run_alone)
@@ -441,7 +514,7 @@ class Locks(Jobs[Lock]):
     async def close(self, *, stop_timeout: Span = 20) -> None:
         """Release all locks of this client and close its connections, as the end of an `async with` block does.
 
-        It first waits up to `stop_timeout` for the work of `once(…, shield=True)`, and then cancels what is still
+        It first waits up to `stop_timeout` for the work of `once`, and then cancels what is still
         running. Meanwhile, a call that would begin such work raises `Unavailable`. If you cancel `close`, it stops
         waiting but still closes the client.
         """

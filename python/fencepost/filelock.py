@@ -21,6 +21,7 @@ from filelock import Timeout
 
 import fencepost
 from fencepost._callers import current_caller
+from fencepost._holds import holds_of
 from fencepost._leases import logger
 from fencepost._options import Deadline
 from fencepost._os import user_id
@@ -110,11 +111,12 @@ class _Queued(filelock.BaseFileLock):
         self, locks: fencepost.Locks, path: str, deadline: Deadline, is_cancelled: Callable[[], bool] | None
     ) -> fencepost.Lease:
         name = valid_name(os.fsencode(path))
-        if self.is_thread_local() and locks.lock(name, wait=deadline.left())._awaited_own_lock(current_caller()):
+        if self.is_thread_local() and deadline.left() is None and holds_of(current_caller(), locks._client, name):
             raise RuntimeError(f"Deadlock: this thread holds {path} through another object; use `is_singleton=True`")
         while True:
             try:
-                return locks.lock(name, wait=deadline.left(_CANCEL_WITHIN if is_cancelled else math.inf)).acquire()
+                wait = deadline.left(_CANCEL_WITHIN if is_cancelled else math.inf)
+                return locks.lock(name, wait=wait, in_transaction=True)._take()
             except fencepost.Busy as busy:
                 if is_cancelled is None or is_cancelled() or deadline.has_passed():
                     raise Timeout(self.lock_file) from busy
@@ -164,7 +166,6 @@ def _discard(lease: fencepost.Lease) -> None:
 
 def _undo(lease: fencepost.Lease | None) -> None:
     if lease is not None:
-        lease._disregard_transactions()
         _discard(lease)
 
 

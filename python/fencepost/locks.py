@@ -7,15 +7,17 @@ import functools
 import inspect
 import json
 import random
+import sys
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _celery, _native, _shielded, aio
-from fencepost._callers import current_caller
+from fencepost._callers import current_caller, running
 from fencepost._calls import run
-from fencepost._decorators import NameFrom, Naming, OncePer, as_current, check_arguments, finished, is_success
+from fencepost._decorators import NameFrom, Naming, OncePer, check_arguments, finished, is_success, working_under
+from fencepost._holds import entering_frames
 from fencepost._jobs import Jobs
 from fencepost._leases import BaseLease, BaseLock, logging_errors
 from fencepost._once import Once
@@ -24,7 +26,7 @@ from fencepost._requests import BaseElection
 from fencepost._resuming import Resuming
 from fencepost._values import Codec, OnceOptions, Plain, encode_for_cell
 from fencepost._warnings import warn_of_blocked_loop
-from fencepost.errors import Busy, Error
+from fencepost.errors import Busy, Error, Lost
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -38,8 +40,7 @@ Result = TypeVar("Result")
 class Lease(BaseLease):
     """A lock that you have acquired. The client renews it in the background until you release it.
 
-    Renewals continue even while your own code keeps Python busy. Keep a reference to the lease, because the client
-    releases one that nothing refers to, and warns about it.
+    Renewals continue even while your own code keeps Python busy.
     """
 
     @property
@@ -48,20 +49,46 @@ class Lease(BaseLease):
         return Loss(self)
 
     def release(self) -> bool:
-        """Release the lock, so that the next waiter gets it. Return False if the lease had already ended.
+        """Release the lock, so that the next waiter gets it. Raise `Lost` if the lease had already ended.
 
-        If the release at the end of a `with` block has failed, the client keeps trying in the background, and a later
-        call returns False.
+        A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
+        if not self._is_in_use:
+            return self._release()
+        error, loss = self._error_of_work(), self._loss()
+        if loss is None and self._release():
+            if error is None:
+                self._check_committed()
+            return True
+        self._drop(loss)
+        if self._is_news(error):
+            self._report_loss(loss, None, self._broken_by())
+        return False
+
+    def _release(self) -> bool:
         self._give_up()
         released: bool = run(self._native.release())
         self._released |= released
-        if released:
-            self._warn_of_open_transaction()
         return released
+
+    def _drop(self, loss: Lost | None) -> None:
+        """Leave what is still held to the client. After the loss of one of several locks, release the others first."""
+        try:
+            if loss and len(self.names) > 1:
+                with contextlib.suppress(Error):
+                    self._release()
+        finally:
+            self._native.abandon()  # the program may keep this object
+            self._give_up()
+
+    def _broken_by(self) -> str | None:
+        with contextlib.suppress(Error):
+            return cast("str | None", run(self._native.broken_by()))
+        return None
 
     def __enter__(self) -> Lease:
         self._begin_block()
+        self._mark_as_block(entering_frames(sys._getframe())[-1])
         if self._loss() is not None:
             self.__exit__(None, None, None)  # raises `Lost`
         return self
@@ -70,27 +97,19 @@ class Lease(BaseLease):
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
         if self._released:
             return
-        if error is not None:
-            self._disregard_transactions()
+        loss = self._loss()
+        is_lost = loss is not None
         try:
-            loss, released = self._loss(), True
-            if loss is None:
-                try:
-                    released = self.release()
-                except Error as failure:
-                    self._release_failed(failure, error)
-            elif len(self.names) > 1:
-                # The client may still hold the other locks.
-                with contextlib.suppress(Error):
-                    self.release()
+            is_lost = is_lost or not self._release()
+        except Error as failure:
+            self._release_failed(failure, error)
         finally:
-            self._native.abandon()  # the variable after `as` outlives the block
-            self._give_up()
-        broken_by = None
-        if (loss or not released) and (error is None or self._is_own_loss(error)):
-            with contextlib.suppress(Error):
-                broken_by = run(self._native.broken_by())
-        self._report_loss(loss, released, error, broken_by)
+            self._drop(loss)
+        if is_lost:
+            is_about_loss = error is None or self._is_own_loss(error)
+            self._report_loss(loss, error, self._broken_by() if is_about_loss else None)
+        elif error is None:
+            self._check_committed()
 
     def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -128,17 +147,26 @@ class Lock(BaseLock[Lease]):
     def acquire(self) -> Lease:
         """Take the lock. Raise `Busy` if another client holds it until the wait timeout expires.
 
-        Keep the lease: the client releases the lock as soon as nothing refers to it.
+        The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
+        lease = self._take()
+        lease._keep(running())
+        return lease
+
+    def release(self) -> bool:
+        """Release the lease that this thread has got from `acquire`, as `Lease.release` does."""
+        lease = self._lease_to_release()
+        return lease is not None and lease.release()
+
+    def _take(self) -> Lease:
+        """Return a lease that the client releases as soon as nothing refers to it."""
         call = self._begin()
-        caller = current_caller()
-        if caller.leases:
-            self._warn_of_deadlock(caller)
+        self._refuse_blocking_mistakes()
         warn_of_blocked_loop(self._options.wait)
-        return Lease(run(call), self, caller)
+        return Lease(run(call), self, current_caller())
 
     def __enter__(self) -> Lease:
-        lease = self.acquire().__enter__()
+        lease = self._take().__enter__()
         self._push(lease)
         return lease
 
@@ -271,6 +299,7 @@ class Locks(Jobs[Lock]):
         wait: Span | None = 0,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
     ) -> Any:
         """Do `work` once for `key`, and give its result to every later call with that key.
 
@@ -284,13 +313,15 @@ class Locks(Jobs[Lock]):
         - `codec`: two functions that convert the result to a JSON value and back, such as `(str, Decimal)`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
+        - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
+          result before a transaction of Django or SQLAlchemy has committed.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
         """
-        warn_of_blocked_loop(wait)
         call = Once(self._client, key, payload, codec)
-        call.warn_of_deadlock(wait)
+        call.prepare_blocking(wait, in_transaction=in_transaction)
+        warn_of_blocked_loop(wait)
         chosen = options(ttl, wait, max_hold, labels)
         with call.beginning():
             begun = run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
@@ -299,13 +330,19 @@ class Locks(Jobs[Lock]):
         return call.run(begun, work)
 
     def once_per(
-        self, period: Span, name: str | None = None, *, name_from: NameFrom = None, retry_failed: bool = False
+        self,
+        period: Span,
+        name: str | None = None,
+        *,
+        name_from: NameFrom = None,
+        retry_failed: bool = False,
+        in_transaction: bool = False,
     ) -> OncePer:
         """Decorate a function so that it runs at most once in each `period`, however many hosts call it.
 
         Use it when every host has a timer for the same job, and make the period a little shorter than the timer's
         interval. The first call in a period runs the function, and the others return None. A failed run uses up the
-        period too, unless you set `retry_failed`.
+        period too, unless you set `retry_failed`. `in_transaction` is as in `lock`.
 
         The function runs under a lock that is named as with `exclusive`, and each name has its own period, so a
         function with parameters needs `name` or `name_from`. Runs are recorded for `fencepost jobs` only if the name
@@ -315,7 +352,10 @@ class Locks(Jobs[Lock]):
 
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result | None]:
             if inspect.iscoroutinefunction(function):
-                return self.aio.once_per(period, name, name_from=name_from, retry_failed=retry_failed)(function)  # type: ignore[return-value]
+                chosen = self.aio.once_per(
+                    period, name, name_from=name_from, retry_failed=retry_failed, in_transaction=in_transaction
+                )
+                return chosen(function)  # type: ignore[return-value]
             naming = Naming.of_job(function, name, name_from)
 
             @functools.wraps(function)
@@ -323,12 +363,12 @@ class Locks(Jobs[Lock]):
                 title = naming.of_call(*args, **given)
                 # The call claims its turn under the lock, so no other call can start while this one works.
                 try:
-                    lease = self.lock(title, wait=0).acquire()
+                    lease = self.lock(title, wait=0, in_transaction=in_transaction)._take()
                 except Busy:
                     if _celery.is_undone(title):
                         raise
                     return None
-                with lease, as_current(lease):
+                with lease:
                     turn = _turn(lease, _native.once_per(self._client, title, period))
                     # A Celery retry needs no turn if its own failed attempt has used up the period.
                     if turn is None and (retry_failed or not _celery.is_undone(title)):
@@ -336,7 +376,8 @@ class Locks(Jobs[Lock]):
                     _celery.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
                     try:
-                        result = finished(function, function(*args, **given))
+                        with working_under(lease):
+                            result = finished(function, function(*args, **given))
                     except BaseException as error:
                         if turn and retry_failed and not is_success(error):
                             with logging_errors():
@@ -362,6 +403,7 @@ class Locks(Jobs[Lock]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         labels: Mapping[str, str] | None = None,
+        in_transaction: bool = False,
     ) -> Callable[[Callable[Given, Result]], Callable[Given, Result]]:
         """Decorate a function so that only one call runs at a time, across all your processes.
 
@@ -377,7 +419,13 @@ class Locks(Jobs[Lock]):
         def decorate(function: Callable[Given, Result]) -> Callable[Given, Result]:
             if inspect.iscoroutinefunction(function):
                 chosen = self.aio.exclusive(
-                    name, name_from=name_from, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels
+                    name,
+                    name_from=name_from,
+                    ttl=ttl,
+                    wait=wait,
+                    max_hold=max_hold,
+                    labels=labels,
+                    in_transaction=in_transaction,
                 )
                 return chosen(function)  # type: ignore[return-value]
             naming = Naming(function, name, name_from)
@@ -385,8 +433,10 @@ class Locks(Jobs[Lock]):
             @functools.wraps(function)
             def run_alone(*args: Given.args, **given: Given.kwargs) -> Result:
                 title = naming.of_call(*args, **given)
-                lock = self.lock(title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels)
-                with lock.acquire() as lease, as_current(lease):
+                lock = self.lock(
+                    title, ttl=ttl, wait=wait, max_hold=max_hold, labels=labels, in_transaction=in_transaction
+                )
+                with lock as lease, working_under(lease):
                     return finished(function, function(*args, **given))
 
             return naming.note(self._client, run_alone)
@@ -411,7 +461,7 @@ class Locks(Jobs[Lock]):
     def close(self) -> None:
         """Release all locks of this client and close its connections, as the end of a `with` block does.
 
-        This cannot wait for the work of `aio.once(…, shield=True)`, so await `locks.aio.close()` if you use that.
+        This cannot wait for the work of `aio.once`, so await `locks.aio.close()` if you use that.
         """
         _shielded.warn_of_unfinished(self._client)
         run(self._client.close())

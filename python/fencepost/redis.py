@@ -8,7 +8,9 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import math
 import os
+import time
 import weakref
 from collections.abc import Iterator
 from typing import Any, Literal
@@ -63,7 +65,6 @@ class Lock(redis.lock.Lock):
         while lease := self._acquire_lease(deadline):
             with contextlib.ExitStack() as undo:
                 undo.callback(release, lease)
-                undo.callback(lease._disregard_transactions)
                 if not super().acquire(sleep, True, deadline.left(), token):
                     break
                 if not lease.lost.is_set():
@@ -86,9 +87,11 @@ class Lock(redis.lock.Lock):
                     release(hold.lease)
 
     def _acquire_lease(self, deadline: Deadline) -> fencepost.Lease | None:
+        wait = deadline.left(_until_own_timeout(self))
         with contextlib.suppress(fencepost.Busy), _as_redis_errors():
             locks = self.locks or _store_of(self.redis)
-            return locks.lock(valid_name(_key(self)), ttl=_ttl(self), wait=deadline.left()).acquire()
+            return locks.lock(valid_name(_key(self)), ttl=_ttl(self), wait=wait, in_transaction=True)._take()
+        _refuse_throttle(self)
         return None
 
     def do_release(self, expected_token: str) -> None:
@@ -109,12 +112,12 @@ class Lock(redis.lock.Lock):
 
     def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Extend the key. Raise `LockNotOwnedError` if the key or the lease was lost."""
-        _check_lease(self)
+        _extend_hold(self, additional_time, replace_ttl)
         return super().do_extend(additional_time, replace_ttl)
 
     def do_reacquire(self) -> Literal[True]:
         """Reset the key's TTL. Raise `LockNotOwnedError` if the key or the lease was lost."""
-        _check_lease(self)
+        _extend_hold(self, self.timeout or 0, replace_ttl=True)
         return super().do_reacquire()
 
     def owned(self) -> bool:
@@ -150,7 +153,6 @@ class AsyncLock(redis.asyncio.lock.Lock):
         while lease := await self._acquire_lease(deadline):
             async with contextlib.AsyncExitStack() as undo:
                 undo.push_async_callback(release_async, lease)
-                undo.callback(lease._disregard_transactions)
                 if not await super().acquire(True, deadline.left(), token, **options):
                     break
                 if not lease.lost.is_set():
@@ -173,9 +175,11 @@ class AsyncLock(redis.asyncio.lock.Lock):
                     await release_async(hold.lease)
 
     async def _acquire_lease(self, deadline: Deadline) -> fencepost.aio.Lease | None:
+        wait = deadline.left(_until_own_timeout(self))
         with contextlib.suppress(fencepost.Busy), _as_redis_errors():
             locks = fencepost.aio.Locks((self.locks or _store_of(self.redis))._client)
-            return await locks.lock(valid_name(_key(self)), ttl=_ttl(self), wait=deadline.left()).acquire()
+            return await locks.lock(valid_name(_key(self)), ttl=_ttl(self), wait=wait, in_transaction=True)._take()
+        _refuse_throttle(self)
         return None
 
     async def do_release(self, expected_token: bytes) -> None:
@@ -196,12 +200,12 @@ class AsyncLock(redis.asyncio.lock.Lock):
 
     async def do_extend(self, additional_time: float, replace_ttl: bool) -> Literal[True]:
         """Extend the key. Raise `LockNotOwnedError` if the key or the lease was lost."""
-        _check_lease(self)
+        _extend_hold(self, additional_time, replace_ttl)
         return await super().do_extend(additional_time, replace_ttl)
 
     async def do_reacquire(self) -> Literal[True]:
         """Reset the key's TTL. Raise `LockNotOwnedError` if the key or the lease was lost."""
-        _check_lease(self)
+        _extend_hold(self, self.timeout or 0, replace_ttl=True)
         return await super().do_reacquire()
 
     async def owned(self) -> bool:
@@ -224,9 +228,29 @@ def _deadline(lock: Lock | AsyncLock, blocking: bool | None, timeout: float | No
     return Deadline(lock.blocking_timeout if timeout is None else timeout)
 
 
-def _check_lease(lock: Lock | AsyncLock) -> None:
+def _until_own_timeout(lock: Lock | AsyncLock) -> float:
+    """Return the seconds until redis-py would have let the caller's own earlier hold through this object expire."""
+    hold: Hold | AsyncHold | None = vars(lock.local).get("hold")
+    if hold and hold.is_left_to_caller() and _loss(lock) is None:
+        return hold.expires - time.monotonic()
+    return math.inf
+
+
+def _refuse_throttle(lock: Lock | AsyncLock) -> None:
+    if _until_own_timeout(lock) <= 0:
+        raise fencepost.Invalid(
+            "this object has acquired the lock and never released it; unlike redis-py's lock, it renews its `timeout`, "
+            "so it would never succeed again; call `release()`, or to do something once in a period, use "
+            "`@locks.once_per` or keep `redis.lock.Lock`",
+            lock=valid_name(_key(lock)),
+        )
+
+
+def _extend_hold(lock: Lock | AsyncLock, seconds: float, replace_ttl: bool) -> None:
     if loss := _loss(lock):
         raise LockNotOwnedError(str(loss)) from loss
+    if hold := vars(lock.local).get("hold"):
+        hold.extend(seconds, replace_ttl)
 
 
 def _loss(lock: Lock | AsyncLock) -> fencepost.Lost | None:

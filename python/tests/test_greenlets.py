@@ -59,6 +59,24 @@ def test_c1_a_timeout_or_a_signal_ends_a_wait_and_leaves_the_queue(patch: str, e
 
 
 @GREENLETS
+def test_each_greenlet_is_refused_only_for_its_own_lock_and_transaction(patch: str) -> None:
+    python(f"""
+        {patch}
+        import django.conf, django.db.transaction, fencepost, pytest, queue, time
+        database = dict(ENGINE="django.db.backends.sqlite3", NAME=":memory:")
+        django.conf.settings.configure(DATABASES=dict(default=database))
+        lock, done = fencepost.open("memory:greenlets").lock("a"), queue.Queue()
+        with lock:
+            spawn(lambda: done.put(lock.acquire() and lock.release()))
+            with pytest.raises(fencepost.Invalid, match="deadlock"):
+                lock.acquire()
+            with django.db.transaction.atomic():
+                time.sleep(0.05)
+        assert done.get(timeout=30)
+    """)
+
+
+@GREENLETS
 def test_a_wait_for_an_unreachable_store_is_logged_while_it_lasts(patch: str) -> None:
     ended = python(f"""
         {patch}

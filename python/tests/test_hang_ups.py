@@ -26,6 +26,7 @@ class Shop:
         self.app = site(program, locks, database.url, self.charge)
         self.charges: list[str] = []
         self.provider_replies = asyncio.Event()
+        self.has_cancelled = asyncio.Event()
         self.events: asyncio.Queue[str] = asyncio.Queue()
 
     async def charge(self, user: object, body: bytes, idempotency_key: str) -> str:
@@ -49,6 +50,7 @@ class Shop:
         handler = asyncio.create_task(self.app(scope, lambda: asyncio.sleep(0, body), send))
         await receive()  # the end of the connection
         handler.cancel()
+        self.has_cancelled.set()
         await asyncio.wait([handler])
         self.events.put_nowait("cancelled" if handler.cancelled() else "answered")
 
@@ -58,12 +60,32 @@ class Shop:
         assert await self.events.get() == "cancelled"
 
 
-@pytest.mark.parametrize(("option", "charges"), [("shield=True", 100), ("", 200)])
+def payments_with(option: str) -> str:
+    return recipe("Charge once").replace("wait=10", f"wait=10, {option}")
+
+
+def test_a_cancelled_handler_finishes_its_charge(redis_locks: fencepost.Locks, database: sa.Engine) -> None:
+    async def main() -> None:
+        shop = Shop(recipe("Charge once"), redis_locks, database)
+        async with serving(shop) as port:
+            async with request(port, "POST /payments", 7):
+                assert await shop.events.get() == "charged"
+            await shop.has_cancelled.wait()
+            shop.provider_replies.set()
+            assert await shop.events.get() == "cancelled"
+            async with request(port, "POST /payments", 7) as retry:
+                assert (await retry.read()).endswith(b'"payment/1/7"')
+        assert len(shop.charges) == payments(database) == 1
+
+    asyncio.run(asyncio.wait_for(main(), 120))
+
+
+@pytest.mark.parametrize(("option", "charges"), [("shield=True", 100), ("shield=False", 200)])
 def test_100_clients_give_up_and_retry(
     redis_locks: fencepost.Locks, database: sa.Engine, option: str, charges: int
 ) -> None:
     async def main() -> None:
-        shop = Shop(recipe("Charge once").replace("shield=True", option), redis_locks, database)
+        shop = Shop(payments_with(option), redis_locks, database)
         async with serving(shop) as port, AsyncExitStack() as clients:
             retries = []
             for key in range(100):
@@ -84,7 +106,7 @@ def test_a_shutdown_waits_for_the_charge(
     redis_locks: fencepost.Locks, redis_url: str, namespace: str, database: sa.Engine
 ) -> None:
     async def main() -> None:
-        shop = Shop(recipe("Charge once"), fencepost.open(redis_url, namespace=namespace), database)
+        shop = Shop(payments_with("shield=True"), fencepost.open(redis_url, namespace=namespace), database)
         async with serving(shop) as port:
             await shop.give_up(port, 7)
 

@@ -66,7 +66,7 @@ def test_a_thread_waits_for_the_reader_of_another_thread(redis_locks: fencepost.
     with prices.read(), ThreadPoolExecutor() as threads:
         with pytest.raises(fencepost.Busy):
             threads.submit(prices.write(wait=1).acquire).result()
-        with pytest.warns(fencepost.LockWarning, match="deadlock"), pytest.raises(fencepost.Invalid):
+        with pytest.raises(fencepost.Invalid, match="deadlock"):
             prices.write().acquire()
 
 
@@ -77,7 +77,7 @@ def test_a_failed_release_does_not_replace_the_exception_of_the_block(
         raise fencepost.Denied("the user has lost its permissions")
 
     lease = redis_locks.lock("a").acquire()
-    monkeypatch.setattr(lease, "release", denied)
+    monkeypatch.setattr(lease, "_release", denied)
     with pytest.raises(KeyError), lease:
         raise KeyError
 
@@ -89,7 +89,7 @@ def test_a_release_that_raises_leaves_the_lock_to_the_client(
         raise KeyboardInterrupt
 
     lease = redis_locks.lock("a").acquire()
-    monkeypatch.setattr(lease, "release", interrupted)
+    monkeypatch.setattr(lease, "_release", interrupted)
     with pytest.raises(KeyboardInterrupt), lease:
         pass
     assert redis_locks.lock("a", wait=10).acquire().release()

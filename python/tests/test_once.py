@@ -7,9 +7,11 @@ import functools
 import gc
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
 from typing import Any
 from unittest import mock
 
+import anyio
 import pytest
 from conftest import Servers
 from shops import Shop
@@ -96,6 +98,16 @@ def test_the_blocking_form_refuses_a_task_since_that_can_still_fail(locks: fence
 
     asyncio.run(main())
     assert locks.once("a", lambda: "second") == "second"
+
+
+def test_work_that_returns_a_future_is_done_only_if_that_has_succeeded(once: Call) -> None:
+    future: Future[int] = Future()
+    with pytest.raises(fencepost.Invalid, match=r"key is free.*wait for its result"):
+        once("a", lambda: future)
+    future.set_result(1)
+    assert once("a", lambda: future) is future
+    with pytest.raises(fencepost.NoResult):
+        once("a", pytest.fail)
 
 
 def test_work_that_returns_a_generator_expression_is_done(once: Call) -> None:
@@ -188,13 +200,39 @@ async def abandoned(locks: fencepost.Locks, key: str, **options: Any) -> asyncio
     return reply
 
 
-@pytest.mark.parametrize(("options", "advice"), [({}, "shield=True"), ({"shield": True}, "locks.aio.close()")])
+@pytest.mark.parametrize(
+    ("options", "advice"), [({"shield": False}, "a retry does it again"), ({"shield": True}, "locks.aio.close()")]
+)
 def test_work_that_is_cut_off_logs_the_cure(
     locks: fencepost.Locks, options: dict[str, bool], advice: str, caplog: pytest.LogCaptureFixture
 ) -> None:
     assert asyncio.run(abandoned(locks, "a", **options)).cancelled()
     assert advice in caplog.text
     assert locks.once("a", lambda: "second") == "second"
+
+
+@pytest.mark.parametrize("library", ["asyncio", "anyio"])
+def test_a_cancelled_caller_waits_until_the_result_is_stored(locks: fencepost.Locks, library: str) -> None:
+    async def charge() -> str:
+        with pytest.raises(asyncio.TimeoutError):  # the work's own timeouts still apply
+            await asyncio.wait_for(asyncio.Future(), 0.3)
+        async with locks.aio.reentrant("account", wait=0):
+            return "first"
+
+    async def pay() -> None:
+        async with locks.aio.reentrant("account"):
+            await locks.aio.once("a", charge)
+        pytest.fail("the cancellation is lost")
+
+    async def main() -> None:
+        with pytest.raises((asyncio.TimeoutError, TimeoutError)):
+            if library == "anyio":
+                with anyio.fail_after(0.1):
+                    await pay()
+            await asyncio.wait_for(pay(), 0.1)
+        assert locks.once("a", lambda: "second") == "first"
+
+    asyncio.run(main())
 
 
 def test_closing_waits_for_begun_work_with_its_steps_and_begins_no_other(
@@ -277,5 +315,5 @@ def test_a_caller_that_is_cancelled_after_the_work_leaves_its_result(redis_locks
         return "first"
 
     with pytest.raises(asyncio.CancelledError):
-        asyncio.run(redis_locks.aio.once("a", work))
+        asyncio.run(redis_locks.aio.once("a", work, shield=False))
     assert redis_locks.once("a", lambda: "second", wait=30) == "first"

@@ -8,6 +8,7 @@ import shutil
 import socket
 import subprocess
 import time
+import warnings
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from pathlib import Path
@@ -98,6 +99,30 @@ def test_the_key_is_renewed_until_its_lock_is_dropped(client: Any, namespace: st
     assert client.exists(namespace)
     with Lock(client, namespace, blocking_timeout=20):
         pass
+
+
+@pytest.mark.parametrize("kind", [Lock, AsyncLock])
+def test_a_lock_that_is_used_as_a_throttle_says_that_it_is_none(redis_url: str, namespace: str, kind: Any) -> None:
+    async def main() -> None:
+        async def done(result: Any) -> Any:
+            return await result if kind is AsyncLock else result
+
+        lock = kind((redis.asyncio if kind is AsyncLock else redis).Redis.from_url(redis_url), namespace, timeout=2)
+        assert [await done(lock.acquire(blocking=False)) for _ in range(2)] == [True, False]
+        for options in ({}, {"blocking": False}):  # the first waits until redis-py's lock would have expired
+            with pytest.raises(fencepost.Invalid, match="once_per"):
+                await done(lock.acquire(**options))
+        assert not await asyncio.ensure_future(ask_beside(lock, done)), "another task may share the object"
+        await done(lock.extend(60))
+        assert not await done(lock.acquire(blocking=False))
+        await done(lock.release())
+
+    async def ask_beside(lock: Any, done: Any) -> Any:
+        return await done(lock.acquire(blocking=False))
+
+    with warnings.catch_warnings():
+        warnings.filterwarnings("ignore", "this wait blocks the event loop")
+        asyncio.run(main())
 
 
 def test_another_object_releases_a_lock_by_its_token(client: Any, namespace: str) -> None:

@@ -3,128 +3,229 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Iterator
+import contextvars
+import functools
+from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
+import fastapi
 import pytest
+import redis
 import sqlalchemy as sa
 from conftest import python
 from django.db import transaction
+from fastapi.testclient import TestClient
 from shops import Base, Order, Shop
-from sqlalchemy.ext.asyncio import AsyncSession
 from sqlalchemy.orm import Session
+from test_schedules import DAILY
+from test_work_endings import throw
 
 import fencepost
+from fencepost.filelock import FileLock
+from fencepost.redis import Lock
 from fencepost.testing import MemoryStore
 
-
-@pytest.fixture(params=["django", "session", "connection"])
-def begin(request: pytest.FixtureRequest, fencepost_store: MemoryStore) -> Iterator[Any]:
-    shop = Shop("sqlite://")
-    with shop.django(), Session(shop.engine) as session, shop.engine.connect() as connection:
-        yield {"django": transaction.atomic, "session": session.begin, "connection": connection.begin}[request.param]
+pytestmark = pytest.mark.quick
 
 
-def test_a_lock_that_ends_before_the_commit_warns(begin: Any, fencepost_store: MemoryStore) -> None:
-    locks = fencepost_store.locks
-    for work in (locks.exclusive("a")(lambda: None), lambda: locks.several(["a", "b"]).acquire().release()):
-        with begin(), pytest.raises(fencepost.LockWarning, match="'a' has ended inside a transaction"):
-            work()
-        assert not locks.states()
+def acquire_and_release(lock: fencepost.Lock, work: Callable[[], object]) -> None:
+    lock.acquire()
+    try:
+        work()
+    finally:
+        lock.release()
 
 
-def test_other_orders_of_lock_and_transaction_do_not_warn(
-    begin: Any, fencepost_store: MemoryStore, recwarn: pytest.WarningsRecorder
-) -> None:
-    locks = fencepost_store.locks
-    with locks.reentrant("a"), begin(), locks.reentrant("a"):
-        pass
-    with begin():
-        lease = locks.lock("a").acquire()
-    with begin():
-        lease.release()
-    with begin(), locks.read_write("a").read(), locks.semaphore("b", 2), ThreadPoolExecutor() as threads:
-        threads.submit(locks.exclusive("c")(lambda: None)).result()
-    with contextlib.suppress(KeyError), begin(), locks.lock("a"):
-        raise KeyError
-    assert not recwarn
+# Each runs the work, with the options that it gets.
+FORMS: dict[str, Callable[..., object]] = {
+    "exclusive": lambda locks, work, **given: locks.exclusive("a", **given)(work)(),
+    "acquire": lambda locks, work, **given: acquire_and_release(locks.several(["a", "b"], **given), work),
+    "once": lambda locks, work, **given: locks.once("a", work, **given),
+    "once_per": lambda locks, work, **given: locks.once_per("1h", "a", retry_failed=True, **given)(work)(),
+    "job": lambda locks, work, **given: locks.on_schedule(DAILY, "a", attempts=2, retry_pause=0, **given)(work)(),
+    "lead": lambda locks, work, **given: locks.lead("a", lambda _: work(), on_error=throw, **given),
+}
 
 
-def test_each_task_has_its_own_transactions(fencepost_store: MemoryStore) -> None:
-    @fencepost_store.locks.exclusive("a")
-    async def work() -> None:
-        pass
-
-    async def main() -> None:
-        async with AsyncSession() as session, session.begin():
-            await asyncio.ensure_future(work())
-            with pytest.raises(fencepost.LockWarning, match="SQLAlchemy"):
-                await work()
-
-    asyncio.run(main())
+@pytest.fixture
+def django(fencepost_store: MemoryStore) -> Iterator[None]:
+    with Shop("sqlite://").django():
+        yield
 
 
-@pytest.mark.parametrize("change", ["statement", "flushed", "added", "changed", "deleted"])
-def test_a_lock_that_ends_before_the_commit_of_its_own_writes_warns(fencepost_store: MemoryStore, change: str) -> None:
-    def work() -> None:
-        order = session.get_one(Order, 42)
-        if change == "statement":
-            session.execute(sa.text("/* a comment */ update orders set total = total + 1"))
-        elif change == "added":
-            session.add(Order(total=0, id=session.scalar(sa.select(sa.func.max(Order.id) + 1))))
-        elif change == "deleted":
-            session.delete(order)
-        else:
-            order.total += 1
-        if change == "flushed":
-            session.flush()
-
-    engine = sa.create_engine("sqlite://")
-    Base.metadata.create_all(engine)
-    lock = fencepost_store.locks.lock("a")
-    with Session(engine) as session:
-        session.add(Order(id=42, total=0))
-        session.commit()
-        with lock:
-            session.get_one(Order, 42).total = 0  # a read and no real change
-        session.commit()
-        with pytest.raises(fencepost.LockWarning, match="uncommitted writes"), lock:
-            work()
-        session.rollback()
-        with lock:
-            work()
-            session.commit()
-
-
-def test_the_writes_of_a_blocking_endpoint_count_for_its_dependency(fencepost_store: MemoryStore) -> None:
-    def endpoint() -> None:
-        session.get_one(Order, 42).total += 1
-
-    async def request() -> None:
-        await asyncio.to_thread(session.execute, sa.select(1))  # a login begins the transaction
-        async with fencepost_store.locks.aio.lock("a"):
-            await asyncio.to_thread(endpoint)
-
+@pytest.fixture
+def session(fencepost_store: MemoryStore) -> Iterator[Session]:
     engine = sa.create_engine("sqlite://", poolclass=sa.StaticPool, connect_args={"check_same_thread": False})
     Base.metadata.create_all(engine)
     with Session(engine) as session:
         session.add(Order(id=42, total=0))
         session.commit()
-        with pytest.raises(fencepost.LockWarning, match="uncommitted writes"):
-            asyncio.run(request())
+        yield session
 
 
-def test_a_connection_with_autocommit_has_no_transaction(
-    fencepost_store: MemoryStore, recwarn: pytest.WarningsRecorder
+@pytest.mark.usefixtures("django")
+@pytest.mark.parametrize("form", FORMS)
+def test_nothing_begins_inside_atomic_unless_it_protects_no_rows(fencepost_store: MemoryStore, form: str) -> None:
+    runs: list[int] = []
+    call = functools.partial(FORMS[form], fencepost_store.locks, lambda: runs.append(1))
+    with transaction.atomic():
+        with pytest.raises(fencepost.Invalid, match=r"non_atomic_requests.*`in_transaction=True`"):
+            call()
+        assert not runs
+        call(in_transaction=True)
+    assert runs == [1], "the refusal has used up no turn"
+
+
+@pytest.mark.usefixtures("django")
+def test_a_release_inside_a_later_atomic_block_is_refused(fencepost_store: MemoryStore) -> None:
+    lease = fencepost_store.locks.lock("a").acquire()
+    with pytest.raises(fencepost.Invalid, match="before Django commits"), transaction.atomic():
+        lease.release()
+    assert not fencepost_store.locks.states()
+
+
+@pytest.mark.usefixtures("django")
+def test_other_orders_of_lock_and_atomic_go_on(fencepost_store: MemoryStore, redis_url: str, tmp_path: Path) -> None:
+    locks = fencepost_store.locks
+    with locks.reentrant("a"), transaction.atomic(), locks.reentrant("a"):
+        pass
+    lease = locks.lock("a").acquire()
+    with transaction.atomic():
+        transaction.on_commit(lease.release)
+    with transaction.atomic(), locks.read_write("a").read(), locks.semaphore("b", 2), ThreadPoolExecutor() as threads:
+        threads.submit(locks.exclusive("c")(lambda: None)).result()
+        with Lock(redis.Redis.from_url(redis_url), "look-alike"), FileLock(tmp_path / "file"):
+            pass
+    assert not locks.states()
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_work_fails_if_it_leaves_its_writes_uncommitted(
+    fencepost_store: MemoryStore, session: Session, form: str
 ) -> None:
+    def add() -> None:
+        session.get_one(Order, 42).total += 1
+
+    call = functools.partial(FORMS[form], fencepost_store.locks)
+    with pytest.raises(fencepost.Invalid, match=r"`session.commit\(\)`.*`in_transaction=True`"):
+        call(add)
+    session.rollback()
+    call(add, in_transaction=True)  # the refused work has not counted as done
+    assert session.get_one(Order, 42).total == 1
+
+
+CHANGES: dict[str, Callable[[Session, Order], object]] = {
+    "statement": lambda session, _: session.execute(sa.text("/* a comment */ update orders set total = total + 1")),
+    "flushed": lambda session, _: session.add(Order(id=43, total=0)) or session.flush(),  # type: ignore[func-returns-value]
+    "added": lambda session, _: session.add(Order(id=43, total=0)),
+    "changed": lambda _, order: setattr(order, "total", 1),
+    "deleted": lambda session, order: session.delete(order),
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("form", ["lock", "aio.once"])
+def test_each_kind_of_write_counts(fencepost_store: MemoryStore, session: Session, change: str, form: str) -> None:
+    locks = fencepost_store.locks
+
+    async def request(work: Callable[[Order], object]) -> None:
+        order = session.get_one(Order, 42)  # the transaction begins before the lock, as with a login
+        if form == "aio.once":
+            await locks.aio.once("a", lambda: asyncio.sleep(0, bool(work(order))), again=True)
+        else:
+            async with locks.aio.lock("a"):
+                work(order)
+
+    asyncio.run(request(lambda order: setattr(order, "total", session.scalar(sa.select(Order.total)))))  # only a read
+    session.rollback()
+    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
+        asyncio.run(request(lambda order: CHANGES[change](session, order)))
+    session.rollback()
+    asyncio.run(request(lambda order: (CHANGES[change](session, order), session.commit())))  # type: ignore[func-returns-value]
+
+
+def test_the_error_of_failed_work_is_not_replaced(fencepost_store: MemoryStore, session: Session) -> None:
+    def work() -> None:
+        session.add(Order(id=43, total=0))
+        raise KeyError
+
+    for form in ("exclusive", "acquire"):
+        with pytest.raises(KeyError):
+            FORMS[form](fencepost_store.locks, work)
+        session.rollback()
+
+
+def test_the_writes_of_other_work_do_not_count(fencepost_store: MemoryStore, session: Session) -> None:
+    async def background() -> None:
+        session.add(Order(id=43, total=0))
+        await asyncio.Future()
+
+    async def main() -> None:
+        async with fencepost_store.locks.aio.lock("a"):
+            task = asyncio.ensure_future(background())
+            await asyncio.sleep(0)
+        task.cancel()
+
+    asyncio.run(main())
+    session.rollback()
+    with ThreadPoolExecutor(1) as pool:
+        # The pooled thread has loaded the order for one request, and takes a lock for the next.
+        order = pool.submit(contextvars.copy_context().run, session.get_one, Order, 42).result()
+        lease = pool.submit(fencepost_store.locks.lock("a").acquire).result()
+        order.total += 1
+        assert pool.submit(lease.release).result()
+        # A dispatcher goes on writing while the job runs.
+        lease = fencepost_store.locks.lock("a").acquire()
+        order.total += 1
+        assert pool.submit(lease.release).result()
+
+
+@pytest.mark.parametrize("commits", [False, True])
+def test_a_fastapi_dependency_sees_the_writes_of_a_blocking_endpoint(
+    fencepost_store: MemoryStore, session: Session, commits: bool
+) -> None:
+    def load() -> Iterator[Order]:
+        yield session.get_one(Order, 42)
+        session.commit()
+
+    async def lock() -> AsyncIterator[None]:
+        async with fencepost_store.locks.aio.lock("a"):
+            yield
+
+    app = fastapi.FastAPI()
+    loaded, locked = fastapi.Depends(load), fastapi.Depends(lock, scope="function")
+
+    @app.post("/")
+    def endpoint(order: Any = loaded, _lock: None = locked) -> None:
+        order.total += 1
+        if commits:
+            session.commit()
+
+    assert TestClient(app, raise_server_exceptions=False).post("/").status_code == (200 if commits else 500)
+    session.rollback()
+    assert session.get_one(Order, 42).total == commits
+
+
+def test_a_session_inside_a_connections_transaction_commits_only_in_a_test() -> None:
+    def work(locks: fencepost.Locks) -> None:
+        with sa.create_engine("sqlite://").begin() as connection, Session(connection) as session:
+            Base.metadata.create_all(connection)
+            locks.exclusive("a")(lambda: (session.add(Order(id=42, total=0)), session.commit()))()  # type: ignore[func-returns-value]
+
+    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
+        work(fencepost.open("memory:outer-transaction"))
+    with MemoryStore() as store:
+        work(store.locks)
+
+
+def test_a_connection_with_autocommit_has_no_transaction(fencepost_store: MemoryStore) -> None:
     with sa.create_engine("sqlite://", isolation_level="AUTOCOMMIT").connect() as connection:
         connection.execute(sa.select(1))
         with fencepost_store.locks.lock("a"):
             Base.metadata.create_all(connection)
             connection.execute(sa.delete(Order))
-    assert not recwarn
 
 
 def test_a_lock_imports_no_framework_and_needs_no_settings() -> None:

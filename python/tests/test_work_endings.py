@@ -48,15 +48,15 @@ def runs_again(store: MemoryStore, form: str) -> bool:
     return bool(runs)
 
 
-def expected(form: str, ending: str) -> tuple[type[BaseException] | None, bool]:
+def expected(form: str, ending: str, *, can_be_stopped: bool) -> tuple[type[BaseException] | None, bool]:
     """What the caller gets, and whether the next call does the work again."""
     if ending == "returns":
         return None, form in ("lock", "leader")
     if ending == "loses its caller":
-        return asyncio.CancelledError, form != "shielded"
+        return asyncio.CancelledError, form not in ("once", "shielded")
     if ending == "loses its lease" and form in ("once", "shielded"):
         return None, False
-    if ending == "meets close" and form == "once":
+    if ending == "meets close" and form == "once" and not can_be_stopped:
         return None, False  # the memory store has no connection to close; the last test has one
     return RAISED.get(ending, fencepost.Lost), True
 
@@ -83,7 +83,7 @@ def test_work_in_a_thread(fencepost_store: MemoryStore, form: str, ending: str) 
             locks.close()
 
     raised = raised_by(lambda: call(locks, form, work))
-    assert (raised, runs_again(fencepost_store, form)) == expected(form, ending)
+    assert (raised, runs_again(fencepost_store, form)) == expected(form, ending, can_be_stopped=False)
 
 
 @pytest.mark.parametrize("form", [*FORMS, "shielded"])
@@ -120,7 +120,7 @@ def test_work_in_a_task(fencepost_store: MemoryStore, form: str, ending: str) ->
             await caller
 
     raised = raised_by(lambda: asyncio.run(main()))
-    assert (raised, runs_again(fencepost_store, form)) == expected(form, ending)
+    assert (raised, runs_again(fencepost_store, form)) == expected(form, ending, can_be_stopped=True)
     if ending != "meets close":
         assert held_at_the_end == [ending != "loses its lease"]
 

@@ -126,7 +126,8 @@ class FencedAdmin(BypassAdmin):
         rows = {name: self.model._base_manager.filter(pk__in=some) for name, some in keys.items()}
         response = None
         try:
-            with self.locks.several(rows, wait=self.lock_wait) as lease:
+            # ATOMIC_REQUESTS may have begun transactions on other databases, and `fenced` checks this one.
+            with self.locks.several(rows, wait=self.lock_wait, in_transaction=True) as lease:
                 # Another holder may have deleted an object meanwhile. The view reports that.
                 with fenced(lease, rows, column=self.fence_column, missing_ok=True):
                     written = super()._write(request, view, objects)

@@ -64,6 +64,13 @@ pub(crate) fn group_of(process: Pid) -> Option<Pid> {
     Pid::from_raw(group.as_raw())
 }
 
+/// Whether the process has not detached from the session of this one. `None` if it is gone.
+pub(crate) fn is_in_our_session(process: Pid) -> Option<bool> {
+    // The number is 0 if the session began in another pid namespace, which rustix cannot represent.
+    let session = nix::unistd::getsid(Some(nix::unistd::Pid::from_raw(process.as_raw_pid())));
+    (session != Err(nix::Error::ESRCH)).then(|| session.is_err() || session == nix::unistd::getsid(None))
+}
+
 /// Whether the process is in the same control groups as this one, and thus in the same unit of systemd. On a system
 /// without them, that is always true.
 pub(crate) fn is_in_our_unit(process: Pid) -> bool {

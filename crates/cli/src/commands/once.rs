@@ -216,7 +216,7 @@ impl Invocation<'_> {
         let began = BootClock.now();
         let watcher = AnyWatcher::of(guard.lease());
         let mut output = Output::new(&self.reader);
-        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, .. } = tokio::select! {
+        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, has_unfinished_work, .. } = tokio::select! {
             outcome = self.supervisor.run(&watcher) => outcome,
             error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
@@ -229,13 +229,14 @@ impl Invocation<'_> {
         let fences = GrantInfo::of(&watcher).fences;
         let (stdout, printing) = output.finish();
 
+        let is_complete = !cut_short && !has_unfinished_work;
         let ending = match end {
-            End::Code(exit_code) if !cut_short && (exit_code == 0 || !self.args.retry_failed) => {
+            End::Code(exit_code) if is_complete && (exit_code == 0 || !self.args.retry_failed) => {
                 self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, ending, &mut must_end).await
             }
             _ => {
                 let found = guard.into_lease().release().await.ok(); // after an error, the drop repeats the release
-                self.with_loss(ending, found)
+                self.with_loss(ending, found).await
             }
         };
 
@@ -276,7 +277,7 @@ impl Invocation<'_> {
             stored = self.supervisor.unless_interrupted(storing).await;
         }
 
-        let ending = self.with_loss(ending, stored.as_ref().ok().and_then(|(_, found)| *found));
+        let ending = self.with_loss(ending, stored.as_ref().ok().and_then(|(_, found)| *found)).await;
         let message = match stored.map(|(kept, _)| kept) {
             Ok(Ok(())) => return ending,
             // The output is printed already, so only the exit code can keep the caller from using it.
@@ -294,10 +295,12 @@ impl Invocation<'_> {
         ending.adding(message)
     }
 
-    /// Adds the message about a loss that only the release has `found`.
-    fn with_loss(&self, ending: Ending, found: Option<Release>) -> Ending {
-        let loss = found.and_then(|found| self.supervisor.unreported_loss(found, &ending));
-        ending.adding_any(loss.map(str::to_owned))
+    /// Reports a loss that only the release has `found`.
+    async fn with_loss(&self, ending: Ending, found: Option<Release>) -> Ending {
+        match found {
+            Some(found) => self.supervisor.with_late_loss(ending, found, None).await,
+            None => ending,
+        }
     }
 }
 

@@ -373,7 +373,6 @@ impl Invocation<'_> {
             (_, reason) = held.lost() => match ending.exit_code {
                 exit::LOST => ending,
                 _ => {
-                    self.supervisor.mark_loss_as_reported();
                     let reason = held.explain(&reason);
                     ending.adding(format!("the lease was lost after the command, before --min-hold was over: {reason}"))
                 }

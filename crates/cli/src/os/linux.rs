@@ -126,9 +126,3 @@ impl Timer {
 fn timespec(span: Duration) -> Timespec {
     Timespec { tv_sec: span.as_secs() as _, tv_nsec: span.subsec_nanos() as _ }
 }
-
-/// The name of the program that a process runs.
-fn program_of(process: Pid) -> Option<String> {
-    let name = std::fs::read_to_string(format!("/proc/{}/comm", process.as_raw_pid())).ok()?;
-    Some(name.trim_end().to_owned())
-}

@@ -67,6 +67,11 @@ pub(crate) fn is_end_pending() -> bool {
     raw_signals::is_pending(&SigSet::from_iter([Signal::SIGHUP, Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTERM]))
 }
 
+/// Whether one of the blocked signals would end a program without signal handlers.
+pub(crate) fn is_fatal(signal: i32) -> bool {
+    !matches!(signal, libc::SIGTSTP | libc::SIGCONT | libc::SIGURG | libc::SIGWINCH)
+}
+
 /// The stream of blocked signals.
 #[derive(Debug)]
 pub(crate) struct Signals(Option<WatchedFd>);
@@ -101,10 +106,11 @@ impl Signals {
     pub(crate) async fn next_end(&self) -> Caught {
         loop {
             let caught = self.next().await;
-            match caught.number {
-                libc::SIGTSTP => _ = stop_this_process(),
-                libc::SIGCONT | libc::SIGURG | libc::SIGWINCH => {}
-                _ => return caught,
+            if is_fatal(caught.number) {
+                return caught;
+            }
+            if caught.number == libc::SIGTSTP {
+                stop_this_process();
             }
         }
     }

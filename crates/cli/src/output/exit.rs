@@ -26,7 +26,7 @@ pub(crate) const UNAVAILABLE: u8 = 69;
 pub(crate) const INTERNAL: u8 = 70;
 /// Another client holds the lock (`EX_TEMPFAIL`).
 pub(crate) const BUSY: u8 = 75;
-/// The lease was lost, and the command was stopped.
+/// The lease was lost, so the command was stopped, or may not have been alone.
 pub(crate) const LOST: u8 = 76;
 /// The store refused for lack of permissions (`EX_NOPERM`).
 pub(crate) const PERMISSION: u8 = 77;
@@ -41,7 +41,7 @@ pub(crate) const NOT_FOUND: u8 = 127;
 
 /// Every exit code and its meaning, for the help and for docs/reference/command.md.
 pub(crate) const CODES: [(&str, &str); 14] = [
-    ("0", "success; for run, once and elect: the command ended with 0"),
+    ("0", "success; for run, once and elect: the command ended with 0, and had the lock throughout"),
     ("64", "the command line or a value in it is wrong"),
     ("65", "once: the key belongs to another command, or the command's output was too long to keep"),
     ("69", "the store cannot be reached, is full, or did not answer in time"),
@@ -54,7 +54,7 @@ pub(crate) const CODES: [(&str, &str); 14] = [
         "75",
         "another client holds the lock, or --schedule or --once-per is not due; run, once and elect: see --busy-code",
     ),
-    ("76", "the lease is lost; run, once and elect have ended the command, or did not start it"),
+    ("76", "the lease is lost; run, once and elect have stopped the work, did not start it, or found out too late"),
     ("77", "the store denied permission"),
     ("78", "the configuration is wrong or names no store, or the store does not support the request"),
     (

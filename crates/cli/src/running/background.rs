@@ -1,20 +1,26 @@
-//! Watches the programs that a crontab's line has left in the background.
+//! Watches the programs that a command has left in the background, and tells its work from daemons.
 //!
 //! # Design
 //!
-//! **GnuPG's daemons belong to no line.** The first `gpg` starts them, and every other `gpg` of the user connects to
+//! **A process is work unless it has detached into a session of its own.** Work keeps the lock, as under flock(1), and
+//! the run fails if it has to be stopped. Daemons such as Gradle's never end, so they are stopped without a failure.
+//! Rejected: failing for every leftover, which would fail those builds; ending idle processes, since a backup can wait
+//! for hours.
+//!
+//! **GnuPG's daemons belong to no line of a crontab.** The first `gpg` starts them, and every other `gpg` of the user connects to
 //! them. So once they have detached, they neither keep a lock nor get a signal, however their line ends. They do not
 //! pile up, since each keyring has one of each. Rejected: TERM without KILL, after which a new `gpg` has to wait.
 //!
 //! **Other known agents are no work.** Each `ssh-agent` is private to its line, and never ends. Agents stay while any
-//! other process is left, since that may need them. Rejected: ending idle processes, since a backup can wait for hours.
+//! other process is left, since that may need them.
 
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
 use fencepost::clock::Moment;
+use rustix::process::Pid;
 use serde::{Deserialize, Serialize};
 
-use crate::output::display;
+use crate::{os, output::display};
 
 /// The programs that a line leaves running if they have detached into a session of their own.
 pub(crate) const SHARED_DAEMONS: &[&str] = &["dirmngr", "gpg-agent", "keyboxd", "scdaemon"];
@@ -25,60 +31,97 @@ const FIRST_LOOK_AFTER: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const MAX_NAMES: usize = 5;
 
-/// The names of some running programs. Agents come last.
+/// What a process is to the command that has left it behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    Work,
+    Daemon,
+    Agent,
+}
+
+/// Some running programs, in the order of their kinds. The list is empty if the system does not show them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Programs(Vec<String>);
+pub(crate) struct Programs(Vec<Program>);
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+struct Program {
+    kind: Kind,
+    name: String,
+    pid: i32,
+}
 
 impl Programs {
-    pub(crate) fn of(names: BTreeSet<String>) -> Self {
-        let mut names = Vec::from_iter(names);
-        names.sort_by_key(|name| is_agent(name));
-        names.truncate(MAX_NAMES);
-        Self(names)
+    pub(crate) fn of(processes: Vec<(Pid, String)>) -> Self {
+        let program = |(pid, name): (Pid, String)| {
+            let kind = match os::is_in_our_session(pid)? {
+                _ if AGENTS.contains(&name.as_str()) => Kind::Agent,
+                true => Kind::Work,
+                false => Kind::Daemon,
+            };
+            Some(Program { kind, name, pid: pid.as_raw_pid() })
+        };
+        let mut programs = Vec::from_iter(processes.into_iter().filter_map(program));
+        programs.sort();
+        programs.dedup_by(|next, kept| next.name == kept.name);
+        programs.truncate(MAX_NAMES);
+        Self(programs)
+    }
+
+    pub(crate) fn have_work(&self) -> bool {
+        self.first_kind() == Kind::Work
     }
 
     pub(crate) fn are_agents(&self) -> bool {
-        self.0.first().is_some_and(|name| is_agent(name))
+        self.first_kind() == Kind::Agent
+    }
+
+    /// The programs that count as work, each with the id of one of its processes.
+    pub(crate) fn work(&self) -> String {
+        let work = self.0.iter().filter(|program| program.kind == Kind::Work);
+        listed(work.map(|Program { name, pid, .. }| format!("{name} (pid {pid})")).collect())
+    }
+
+    fn first_kind(&self) -> Kind {
+        self.0.first().map_or(Kind::Work, |program| program.kind)
     }
 }
 
 impl fmt::Display for Programs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.0.is_empty() {
-            f.write_str("unknown programs")
-        } else {
-            f.write_str(&display::harmless(&self.0.join(", ")))
-        }
+        f.write_str(&listed(self.0.iter().map(|program| program.name.clone()).collect()))
     }
 }
 
-fn is_agent(name: &str) -> bool {
-    AGENTS.contains(&name)
+fn listed(names: Vec<String>) -> String {
+    if names.is_empty() { "unknown programs".into() } else { display::harmless(&names.join(", ")) }
 }
 
-/// Decides when the guardian lists the programs, and when it ends the agents.
+/// Decides when the guardian lists the programs, and when it ends those that nobody waits for.
 pub(crate) struct Background {
     pub(crate) look_at: Moment,
+    /// The last kind that keeps the lock.
+    awaited: Kind,
     grace: Duration,
-    only_agents_since: Option<Moment>,
+    idle_since: Option<Moment>,
 }
 
 impl Background {
-    pub(crate) fn new(grace: Duration) -> Self {
-        Self { look_at: Moment::default(), grace, only_agents_since: None }
+    pub(crate) fn new(awaited: Kind, grace: Duration) -> Self {
+        Self { look_at: Moment::default(), awaited, grace, idle_since: None }
     }
 
-    /// Records that the shell has ended.
+    /// Records that the command has ended.
     pub(crate) fn begin(&mut self, now: Moment) {
         self.look_at = now.after(FIRST_LOOK_AFTER);
     }
 
-    /// Records a listing, and returns whether only agents have been left for the grace time. That takes at least two
-    /// listings, since one can miss a process that is starting.
+    /// Records a listing, and returns whether no awaited program has been left for the grace time. That takes at least
+    /// two listings, since one can miss a process that is starting.
     pub(crate) fn observe(&mut self, programs: &Programs, now: Moment) -> bool {
-        self.look_at = now.after(LOOK_EVERY);
-        let since = self.only_agents_since.filter(|_| programs.are_agents());
-        self.only_agents_since = programs.are_agents().then_some(since.unwrap_or(now));
+        let is_idle = programs.first_kind() > self.awaited;
+        self.look_at = now.after(if is_idle { self.grace.clamp(FIRST_LOOK_AFTER, LOOK_EVERY) } else { LOOK_EVERY });
+        let since = self.idle_since.filter(|_| is_idle);
+        self.idle_since = is_idle.then_some(since.unwrap_or(now));
         since.is_some_and(|since| now.since(since) >= self.grace)
     }
 }
@@ -89,13 +132,13 @@ mod tests {
 
     #[test]
     fn agents_end_when_they_have_been_alone_for_the_grace_time() {
-        let mut background = Background::new(2 * LOOK_EVERY);
+        let mut background = Background::new(Kind::Daemon, 2 * LOOK_EVERY);
         let all = AGENTS.join(" ");
         let with_work = format!("{all} tar");
         let listings = ["gpg-agent", &all, &with_work, "", "", "", &all, &all, "ssh-agent"];
         let ended = listings.iter().position(|names| {
-            let programs = Programs::of(names.split_whitespace().map(str::to_owned).collect());
-            background.observe(&programs, background.look_at)
+            let processes = names.split_whitespace().map(|name| (rustix::process::getpid(), name.to_owned()));
+            background.observe(&Programs::of(processes.collect()), background.look_at)
         });
         assert_eq!(ended, Some(listings.len() - 1));
     }

@@ -117,7 +117,7 @@ fn guard_once(
     children: &OwnedFd,
     unreleased: &mut Unreleased,
 ) -> io::Result<Option<Channel>> {
-    let Some(Due { start, mut locks, lost, signals }) = wait_for_start(&channel, unreleased)? else { return Ok(None) };
+    let Some(Due { start, mut locks, lost, is_interrupted, signals }) = wait_for_start(&channel, unreleased)? else { return Ok(None) };
     let not_started = |locks: Vec<OwnedFd>, why| {
         drop(locks);
         channel.send(&why, &[])
@@ -133,7 +133,7 @@ fn guard_once(
 
     let plan = Plan::new(locked.command_flags.on_lost, start.grace, start.deadline.map(Moment::from_nanos))
         .ending_with_supervisor(start.ends_with_supervisor)
-        .lingering_for((locked.role != Role::CronJob).then_some(start.grace));
+        .lingering_for((is_interrupted || locked.awaited().is_none()).then_some(start.grace));
     if lost || !plan.may_start(BootClock.now()) {
         not_started(locks, Report::TooLate)?;
         return Ok(Some(channel));
@@ -174,7 +174,7 @@ fn guard_once(
         tripwire: Tripwire::new(command, group),
         unkillable: None,
         left_behind: 0,
-        background: (locked.role == Role::CronJob).then(|| Background::new(start.grace)),
+        background: locked.awaited().map(|kind| Background::new(kind, start.grace)),
     };
 
     guardian.report(&Report::Started(command.as_raw_pid()));
@@ -192,6 +192,7 @@ struct Due {
     start: Start,
     locks: Vec<OwnedFd>,
     lost: bool,
+    is_interrupted: bool,
     signals: Vec<i32>,
 }
 
@@ -203,13 +204,14 @@ fn wait_for_start(channel: &Channel, unreleased: &mut Unreleased) -> io::Result<
             (Ok(Some((Request::Start(start), locks))), _) => {
                 // Without a deadline, the kernel or the server frees the lock.
                 *unreleased = start.deadline.map(|_| Unreleased::of(&start.grant)).unwrap_or_default();
-                due = Some(Due { start, locks, lost: false, signals: Vec::new() });
+                due = Some(Due { start, locks, lost: false, is_interrupted: false, signals: Vec::new() });
             }
             (Ok(Some((Request::Claiming { owner, locks }, _))), _) => unreleased.add(&owner, &locks),
             (Ok(Some((Request::NoRelease, _))), _) => unreleased.clear(),
             (Ok(Some((Request::Deadline(deadline), _))), Some(due)) => due.start.deadline = Some(deadline),
             (Ok(Some((Request::Lost, _))), Some(due)) => due.lost = true,
             (Ok(Some((Request::Signal(signal), _))), Some(due)) => due.signals.push(signal),
+            (Ok(Some((Request::Interrupted, _))), Some(due)) => due.is_interrupted = true,
             (Ok(Some(_)), None) => {} // no command is due, so the request does not apply
             (Ok(None), _) => return Ok(None),
             (Err(error), None) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -248,7 +250,7 @@ struct Guardian<'a> {
     /// not show.
     unkillable: Option<Vec<i32>>,
     left_behind: usize,
-    /// Only for a crontab's line.
+    /// `None` if no process may outlive the command for more than the grace time.
     background: Option<Background>,
 }
 
@@ -299,6 +301,10 @@ impl Guardian<'_> {
                     None => {
                         self.end = Some(status);
                         self.tripwire.remove();
+                        // A script that has failed may have skipped the step that ends its helpers.
+                        if self.locked.role == Role::Command && self.exit_code() != 0 {
+                            self.plan.limit_lingering(BootClock.now());
+                        }
                     }
                 },
                 Change::Of(pid, status) if !status.stopped() => self.tripwire.forget(pid),
@@ -329,6 +335,7 @@ impl Guardian<'_> {
             match channel.receive::<Request>() {
                 Ok(Some((Request::Deadline(deadline), _))) => self.plan.extend(Moment::from_nanos(deadline)),
                 Ok(Some((Request::Signal(signal), _))) => self.forward(signal),
+                Ok(Some((Request::Interrupted, _))) => self.plan.limit_lingering(now),
                 Ok(Some((Request::Lost, _))) => {
                     let step = self.plan.lost(now);
                     step.into_iter().for_each(|step| self.take(step));

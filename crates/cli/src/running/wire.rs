@@ -36,6 +36,8 @@ pub(crate) enum Request {
     Deadline(u64),
     /// Pass this signal to the command.
     Signal(i32),
+    /// The run has been interrupted, so its background work gets only the grace time.
+    Interrupted,
     /// The lease is lost for certain.
     Lost,
     /// Do not release the lock if `fencepost` ends now.
@@ -73,7 +75,7 @@ pub(crate) enum Report {
     Stopped(i32),
     /// The command has ended with this code, but processes that it has started still run.
     Lingering(u8),
-    /// These programs of a crontab's line still run. The guardian repeats this until it ends them.
+    /// These programs have outlived the command. The guardian repeats this until it ends them.
     Background(Programs),
     /// All processes of the command have ended, except those that could not be ended.
     Ended(Ended),

@@ -20,55 +20,64 @@ fn job(world: &World, name: &str) -> Value {
 }
 
 #[track_caller]
-fn assert_noted_success(world: &World, name: &str) {
-    let run = &job(world, name)["runs"][0];
-    assert!(run["outcome"] == "succeeded" && run["reason"].to_string().contains(GONE), "{run}");
+fn assert_recorded(world: &World, name: &str) {
+    let job = job(world, name);
+    let run = &job["runs"][0];
+    assert!(run["outcome"] == "lease_lost" && run["reason"].to_string().contains(GONE), "{job}");
+    assert_ne!(job["last_success"], *run);
+    assert_eq!(job["problems"][0], "failed");
 }
 
 #[test]
 #[ignore = "needs Redis; quick"]
-fn run_once_and_elect_report_it_and_keep_the_exit_code() {
+fn run_once_and_elect_exit_with_76() {
     let (server, world) = World::on_redis(&[]);
-    let calls: [(&[&str], i32); 5] = [
-        (&["run", "a"], 0),
-        (&["run", "a", "b"], 3),
-        (&["once", "--again", "--fingerprint=same", "kept"], 0),
-        (&["once", "--retry-failed", "failed"], 76),
-        (&["elect", "--once", "a"], 0),
+    let calls: [(&[&str], i32, i32); 6] = [
+        (&["run", "a"], 0, 76),
+        (&["run", "a", "b"], 3, 76),
+        (&["run", "--on-lost=ignore", "a"], 3, 3),
+        (&["once", "--again", "--fingerprint=same", "kept"], 0, 76),
+        (&["once", "--retry-failed", "failed"], 76, 76),
+        (&["elect", "--once", "a"], 0, 76),
     ];
-    for (call, code) in calls {
-        for (script, is_lost) in [(evicting(&server), true), ("true".to_owned(), false)] {
-            let script = format!("{script}; exit {code}");
+    for (call, own_code, after_loss) in calls {
+        for (script, is_lost) in [("true".to_owned(), false), (evicting(&server), true)] {
+            let script = format!("{script}; exit {own_code}");
             let finished = world.finish(&[call, &["--json", "--ttl=10m", "--", "sh", "-c", &script]].concat());
-            let ending = finished.with_code(code).ending();
+            let ending = finished.with_code(if is_lost { after_loss } else { own_code }).ending();
             let message = ending["message"].as_str();
             assert_eq!(message.map(|message| message.contains(GONE)), is_lost.then_some(true), "{call:?}: {ending}");
-            assert_eq!(ending["outcome"], "ended");
+            assert_eq!(ending["outcome"] == "lost", is_lost && after_loss == 76);
         }
     }
+    world.finish(&["once", "--fingerprint=same", "kept", "--", "false"]).with_code(0);
 
     world.start(&["elect", "--ttl=10m", "a", "--", "sh", "-c", &evicting(&server)]).error_with(GONE);
 }
 
 #[test]
 #[ignore = "needs Redis; quick"]
-fn the_record_keeps_the_success_and_gets_a_note() {
+fn the_record_raises_an_alarm_and_the_work_is_not_repeated() {
     let (server, world) = World::on_redis(&[]);
     let script = evicting(&server);
-    for (name, flag) in [("a", "--record"), ("b", "--once-per=1h"), ("c", "--schedule=* * * * *")] {
-        world.run(&["--ttl=10m", flag], name, &script).ended().with_code(0);
-        assert_noted_success(&world, name);
+    world.run(&["--record"], "a", "true").ended().with_code(0);
+    let cases: [(_, &[&str], _); 3] = [
+        ("a", &["--ttl=10m", "--record"], 0),
+        ("b", &["--ttl=10m", "--once-per=1h", "--retry-failed"], 75),
+        ("c", &["--ttl=10m", "--schedule=@yearly", "--attempts=2"], 75),
+    ];
+    for (name, flags, next) in cases {
+        world.run(flags, name, &script).ended().with_code(76);
+        assert_recorded(&world, name);
+        assert_eq!(job(&world, name)["last_success"].is_object(), name == "a");
+        world.run(flags, name, "true").ended().with_code(next);
     }
-
-    world.run(&["--ttl=10m", "--record", "--grace=0s"], "a", &format!("{script}; sleep 1000 &")).ended().with_code(0);
-    assert_noted_success(&world, "a");
-    assert!(job(&world, "a")["last_success"]["reason"].to_string().contains("left behind"), "the other note stays");
 
     let crontab = world.directory.path().join("crontab");
     fs::write(&crontab, format!("# fencepost: --name d\n@daily {script}\n")).unwrap();
-    let log = world.finish(&["cron", "--json", "--run=d", crontab.to_str().unwrap()]).with_code(0).stderr;
+    let log = world.finish(&["cron", "--json", "--run=d", crontab.to_str().unwrap()]).with_code(76).stderr;
     assert!(log.lines().any(|line| line.contains(GONE) && line.contains(r#""level":"warn""#)), "{log}");
-    assert_noted_success(&world, "d");
+    assert_recorded(&world, "d");
 }
 
 #[test]

@@ -1,3 +1,5 @@
+mod background;
+
 use std::{
     fs::Permissions,
     os::unix::fs::PermissionsExt,
@@ -147,20 +149,11 @@ fn a_process_that_the_guardian_may_not_kill_is_reported_by_its_pid() {
     );
 }
 
-/// A lock is not released while any process of the job runs.
 #[test]
 #[ignore = "timed"]
-fn leftover_processes_may_finish_and_are_then_ended() {
-    let world = World::new();
-    let quick = world.run(&["--grace", "10s"], "a", "(sleep 0.3; echo late) & exit 3").ended();
-    assert_eq!((quick.code, quick.stdout.as_str(), quick.stderr.as_str()), (3, "late\n", ""));
-    let mut endless = world.run(&["--grace", "200ms"], "a", "setsid sh -c 'echo $$; exec sleep 1000' & exit 3");
-    let left = endless.line_pid();
-    let next = world.run(&[], "a", &look_for(&[left])).ended();
-    assert_eq!((next.code, next.stdout.as_str()), (0, "checked\n"));
-    let finished = endless.ended();
-    assert_eq!(finished.code, 3);
-    assert!(finished.stderr.contains("ended 1 process that the command left behind"), "{}", finished.stderr);
+fn the_background_work_of_a_failed_command_may_finish_within_the_grace_time() {
+    let quick = World::new().run(&["--grace", "10s"], "a", "(sleep 0.3; echo late) & exit 3").ended();
+    assert_eq!(quick.with_code(3).stdout, "late\n");
 }
 
 /// The kernel cuts the name of a process after 15 bytes.
@@ -170,9 +163,9 @@ fn a_process_whose_name_ends_within_a_character_is_ended_too() {
     let world = World::new();
     let program = world.directory.path().join("резервирование");
     std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
-    let mut running = world.run(&["--grace", "200ms"], "a", &format!("{} 100 >&- 2>&- & echo $!", program.display()));
+    let mut running = world.run(&["--grace", "200ms"], "a", &format!("{} 100 >&- 2>&- & echo $!; false", program.display()));
     let left = running.line_pid();
-    assert_eq!(running.ended().code, 0);
+    assert_eq!(running.ended().code, 1);
     assert!(!is_alive(left), "it runs on");
 }
 
@@ -229,7 +222,7 @@ fn a_loss_that_cuts_min_hold_short_is_reported() {
     std::thread::sleep(Duration::from_secs(1)); // until fencepost has noticed the command's end
     assert_eq!(world.finish(&["break", "a"]).code, 0);
     let finished = running.ended();
-    assert!(finished.code == 0 && finished.stderr.contains("before --min-hold was over"), "{}", finished.stderr);
+    assert!(finished.code == 76 && finished.stderr.contains("before --min-hold was over"), "{}", finished.stderr);
 }
 
 #[test]

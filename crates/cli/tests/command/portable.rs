@@ -29,10 +29,10 @@ fn a_killed_guardian_takes_the_process_group_with_it() {
 fn an_orphan_in_the_process_group_may_finish_and_is_then_ended() {
     let world = World::new();
     assert_eq!(world.run(&["--grace", "10s"], "a", "(sleep 0.3; echo late) &").ended().stdout, "late\n");
-    let mut running = world.run(&["--grace", "200ms"], "a", "trap '' TERM; sleep 100 & echo $!");
+    let mut running = world.run(&["--grace", "200ms"], "a", "trap '' TERM; sleep 100 & echo $!; false");
     let orphan = running.line_pid();
     assert_eq!(world.run(&[], "a", &look_for(&[orphan])).ended().stdout, "checked\n");
-    assert!(running.ended().with_code(0).stderr.contains("ended 1 process"));
+    assert!(running.ended().with_code(1).stderr.contains("ended 1 process"));
 }
 
 #[test]

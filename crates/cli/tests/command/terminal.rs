@@ -69,6 +69,20 @@ fn keys_reach_the_command_and_the_shell_has_its_terminal_back() {
 }
 
 #[test]
+fn the_keys_reach_a_run_that_waits_for_background_work() {
+    let world = World::new();
+    let mut typist = Typist::at(&world);
+    typist.types("$FENCEPOST run --grace 0s a -- sh -c 'sleep 1000 &'\n");
+    typist.sees("background work");
+    typist.types("\x1a");
+    typist.sees("Stopped");
+    typist.types("fg; echo code $?.\n");
+    eventually(|| !std::fs::read_to_string(format!("/proc/{}/stat", world.who("a")["holders"][0]["pid"])).unwrap().contains(") T"));
+    typist.types("\x03");
+    typist.sees("did not finish");
+}
+
+#[test]
 fn the_stop_key_stops_the_job_and_fg_continues_it() {
     let world = World::new();
     let mut typist = Typist::at(&world);

@@ -74,13 +74,15 @@ pub struct Recording {
     note: RunNote,
 }
 
-/// For the CLI: the reason in the record of a run, which it changes after the run's end.
+/// For the CLI: the record of a run, which it can still change after the run's end.
 #[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct RunNote {
     jobs: Jobs,
     name: LockName,
     run: u32,
+    /// The outcome and the exit code that replace the recorded ones.
+    failure: Option<(Outcome, u8)>,
 }
 
 /// What the end of a run says beside its outcome.
@@ -182,7 +184,7 @@ impl Recording {
         let client = lease.client().clone();
         let run = Run::start(&client, &lease, fence, &timing);
         let jobs = Jobs { client: client.clone() };
-        let note = RunNote { jobs: jobs.clone(), name: name.clone(), run: run.id };
+        let note = RunNote { jobs: jobs.clone(), name: name.clone(), run: run.id, failure: None };
         let (end, ended) = oneshot::channel();
         let (saving_start, start_saved) = oneshot::channel();
         let (saving, saved) = oneshot::channel();
@@ -249,6 +251,11 @@ impl Recording {
 }
 
 impl RunNote {
+    /// Makes the next change record a failure too. A tick that has succeeded is still not run again.
+    pub fn failing(self, outcome: Outcome, exit_code: u8) -> Self {
+        Self { failure: Some((outcome, exit_code)), ..self }
+    }
+
     /// Sets the reason, if the record still has the run. It waits up to 5 s for the store, and logs a warning if that
     /// fails.
     pub async fn replace(self, reason: Option<&str>) {
@@ -272,6 +279,12 @@ impl RunNote {
                 let reason = new_reason(run.reason.as_deref());
                 run.has_background_work = false;
                 run.reason = reason.map(|reason| reason.chars().take(MAX_REASON_CHARS).collect());
+                if let Some((outcome, exit_code)) = self.failure {
+                    (run.outcome, run.exit_code) = (outcome, Some(exit_code));
+                }
+            }
+            if job.last_success.as_ref().is_some_and(|run| run.outcome != Outcome::Succeeded) {
+                job.last_success = job.runs.iter().find(|run| run.outcome == Outcome::Succeeded).cloned();
             }
             Edit::Write(job)
         };

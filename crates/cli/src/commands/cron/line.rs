@@ -2,10 +2,10 @@
 //!
 //! # Design
 //!
-//! **The shell's exit code decides the run, and its background processes keep the lock.** Nobody can tell a backup
-//! behind `&` from a tunnel that never ends. So the record has the outcome at once, and a note says what has become of
-//! those processes. Rejected: a run that lasts until its last process has ended. A tunnel would then raise the alarm
-//! about long runs, and a restart of its host would repeat finished work.
+//! **The shell's exit code settles the tick, and its background processes keep the lock.** Nobody can tell a backup
+//! behind `&` from a tunnel that never ends. So the record has the outcome at once, and turns into a failure if such
+//! work has to be stopped. Rejected: a run that lasts until its last process has ended, after which a restart of the
+//! host would repeat the shell's finished work.
 
 use std::{
     io::{self, Write},
@@ -197,7 +197,12 @@ impl Run<'_> {
         };
 
         // The guardian needs its deadlines also while a slow store takes the record.
-        let (ending, ended) = tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
+        let (ending, (outcome, ended)) = tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
+        if outcome.has_unfinished_work && code == 0 {
+            let ended = ended.or(outcome.ending.message.clone()).unwrap_or_default();
+            note.failing(jobs::Outcome::Failed, outcome.ending.exit_code).replace(Some(&ended)).await;
+            return (Level::ERROR, outcome.ending.saying(format!("failed after {}; {ended}", self.took())));
+        }
         note.replace(ended.as_deref()).await;
         match ended {
             Some(ended) if programs(supervisor).are_agents() => (Level::INFO, ending.saying(ended)),
@@ -235,13 +240,13 @@ impl Run<'_> {
         code
     }
 
-    /// Waits for the background processes, and ends them at their limit. Returns a note unless they have finished.
+    /// Waits for the background processes, and ends them at their limit. The note is `None` if they have finished.
     async fn await_background(
         &self,
         supervisor: &Supervisor<'_>,
         mut running: impl Future<Output = Outcome> + Unpin,
         exited_unix_ms: u64,
-    ) -> Option<String> {
+    ) -> (Outcome, Option<String>) {
         let (outcome, is_over_limit) = loop {
             let left_ms = self.background_limit(supervisor, exited_unix_ms).saturating_sub(wall_unix_ms(&BootClock));
             if left_ms == 0 {
@@ -255,19 +260,21 @@ impl Run<'_> {
         };
 
         if outcome.end == End::Broken || outcome.runs_on {
-            return outcome.ending.message;
+            let note = outcome.ending.message.clone();
+            return (outcome, note);
         }
 
         let programs = programs(supervisor);
         let why = match &outcome.stopped_because {
-            Some(why) => why,
             None if programs.are_agents() => "its work had finished",
-            None if is_over_limit => "the next tick was due (set or raise --overlap to allow more time)",
-            None if self.line.host.stop.initialized() => "fencepost was shutting down",
+            _ if is_over_limit => "the next tick was due (set or raise --overlap to allow more time)",
+            _ if self.line.host.stop.initialized() => "fencepost was shutting down",
+            Some(why) => why,
             None if self.lease.deadline() == self.lease.hold_until() => HELD_TOO_LONG,
             None => NOT_RENEWED,
         };
-        Some(format!("{}: {why}; it had left {programs}", outcome.left_behind.as_ref()?))
+        let note = outcome.left_behind.as_ref().map(|ended| format!("{ended}: {why}; it had left {programs}"));
+        (outcome, note)
     }
 
     fn background_limit(&self, supervisor: &Supervisor<'_>, exited_unix_ms: u64) -> u64 {

@@ -5,7 +5,7 @@
 //! another program started for the command (a service manager, `at`, a container engine).
 
 use std::{
-    collections::{BTreeSet, HashMap, HashSet},
+    collections::{HashMap, HashSet},
     fs, io,
     path::Path,
 };
@@ -75,13 +75,11 @@ impl Tree {
         alive
     }
 
-    /// The names of the programs that are [`alive`](Self::alive).
-    pub(crate) fn programs(&mut self) -> BTreeSet<String> {
-        let name = |pid| match fs::read(format!("/proc/{pid}/comm")) {
-            Ok(name) => String::from_utf8_lossy(name.trim_ascii_end()).into_owned(),
-            Err(_) => "unknown".into(), // it has just ended, or /proc hides it
-        };
-        self.alive().into_iter().map(name).collect()
+    /// The processes that are [`alive`](Self::alive), with the names of their programs.
+    pub(crate) fn programs(&mut self) -> Vec<(Pid, String)> {
+        // A process has no name if it has just ended, or /proc hides it.
+        let named = |pid| (pid, program_of(pid).unwrap_or_else(|| "unknown".into()));
+        self.alive().into_iter().filter_map(Pid::from_raw).map(named).collect()
     }
 
     /// Visits every descendant once, along with its parent.
@@ -120,10 +118,10 @@ impl Tree {
     }
 
     fn spares(&self, process: Pid) -> bool {
-        let own_session = || stat(rustix::process::getpid()).map(|own| own.session);
         !self.spared.is_empty()
-            && super::program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
-            && stat(process).is_some_and(|stat| !stat.has_ended && Some(stat.session) != own_session())
+            && program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
+            && stat(process).is_some_and(|stat| !stat.has_ended)
+            && os::is_in_our_session(process) == Some(false)
     }
 }
 
@@ -201,6 +199,7 @@ fn listed_children_of(pid: Pid) -> Vec<Pid> {
 pub(super) struct Stat {
     pub(super) has_ended: bool,
     pub(super) parent: Option<Pid>,
+    #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only the service reads it"))]
     pub(super) session: i32,
     /// In clock ticks since the boot.
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only the service reads it"))]
@@ -230,6 +229,11 @@ pub(super) fn stat(pid: Pid) -> Option<Stat> {
     // The state is that of the first thread. Another one can still run, or hang in the kernel.
     let has_ended = matches!(state, "Z" | "X") && matches!(threads, "0" | "1");
     Some(Stat { has_ended, parent: pid_from(parent), session, started })
+}
+
+fn program_of(process: Pid) -> Option<String> {
+    let name = fs::read(format!("/proc/{}/comm", process.as_raw_pid())).ok()?;
+    Some(String::from_utf8_lossy(name.trim_ascii_end()).into_owned())
 }
 
 fn pid_from(text: &str) -> Option<Pid> {

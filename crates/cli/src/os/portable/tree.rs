@@ -9,7 +9,7 @@
 //! In a script or a pipeline on a terminal, the command has none of its own.
 
 use std::{
-    collections::{BTreeSet, HashSet},
+    collections::HashSet,
     io::{self, Read},
     os::unix::process::CommandExt,
     process::{ChildStdout, Command, Stdio},
@@ -93,9 +93,9 @@ impl Tree {
         self.members.iter().map(|member| member.pid.as_raw_pid()).collect()
     }
 
-    pub(crate) fn programs(&mut self) -> BTreeSet<String> {
+    pub(crate) fn programs(&mut self) -> Vec<(Pid, String)> {
         self.refresh();
-        self.members.iter().map(|member| member.program.clone()).collect()
+        self.members.iter().map(|member| (member.pid, member.program.clone())).collect()
     }
 
     fn has_orphans(&mut self) -> bool {

@@ -8,7 +8,7 @@ use rustix::process::Pid;
 use crate::{
     arguments::{CommandFlags, Global, LeaseFlags},
     os::tree::Tree,
-    running::background,
+    running::background::{self, Kind},
 };
 
 /// A command, and the locks that it runs under. Both are known before the fork.
@@ -33,11 +33,13 @@ pub(crate) struct LockedCommand<'a> {
 /// What a command is to the subcommand that runs it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
-    /// The command of `run` or `once`, or a health check.
+    /// The command of `run` or `once`. Its background work keeps the lock.
     Command,
+    /// The health check of `elect`. Its processes end with its shell.
+    HealthCheck,
     /// The command of `elect`. While it does not run, its supervisor is a standby.
     Leader,
-    /// A crontab's line. Its background work goes on until the supervisor stops it.
+    /// A crontab's line. Its background work and its daemons go on until the supervisor stops them.
     CronJob,
 }
 
@@ -55,6 +57,15 @@ impl<'a> LockedCommand<'a> {
             stdout: None,
             role: Role::Command,
             signals_main_only: false,
+        }
+    }
+
+    /// Which of the processes that outlive the command keep its lock. With `None`, all get only the grace time.
+    pub(crate) fn awaited(&self) -> Option<Kind> {
+        match self.role {
+            Role::Command => Some(Kind::Work),
+            Role::CronJob => Some(Kind::Daemon),
+            Role::HealthCheck | Role::Leader => None,
         }
     }
 

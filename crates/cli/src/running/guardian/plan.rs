@@ -113,6 +113,14 @@ impl Plan {
         was_running
     }
 
+    /// Lets the processes that outlive the command go on for only the grace time, from now or from the command's end.
+    pub(crate) fn limit_lingering(&mut self, now: Moment) {
+        self.linger = Some(self.grace);
+        if let Phase::Lingering { until } = &mut self.phase {
+            until.get_or_insert(now.after(self.grace));
+        }
+    }
+
     /// Whether the command has ended, and its other processes may still go on.
     pub(crate) fn is_lingering(&self) -> bool {
         matches!(self.phase, Phase::Lingering { .. })

@@ -14,7 +14,7 @@ use crate::{
     arguments::OnLost,
     os::{self, tree::Tree},
     output::exit::{self, Ending},
-    running::{start_failure, wire::Ended},
+    running::{guardian::Role, start_failure, wire::Ended},
 };
 
 /// The lock that was lost, and why.
@@ -38,7 +38,7 @@ impl Supervisor<'_> {
     }
 
     /// The lock that a message is about.
-    fn named(&self, loss: Option<&Loss>) -> String {
+    pub(super) fn named(&self, loss: Option<&Loss>) -> String {
         match (loss, &self.locked.names[..]) {
             (Some((name, _)), _) | (None, [name]) => format!("lock {name:?}"),
             (None, names) => format!("locks {}", exit::listed(names)),
@@ -79,7 +79,11 @@ impl Supervisor<'_> {
             1 => Some("ended 1 process that the command left behind".into()),
             many => Some(format!("ended {many} processes that the command left behind")),
         };
-        message.extend(left_behind.clone());
+        // A detached process may have been work after all, so even `--quiet` does not hide its end.
+        let despite_quiet = self.locked.role == Role::Command && left_behind.is_some();
+        let programs = self.background.borrow().as_ref().filter(|_| despite_quiet).map(|names| format!(": {names}"));
+        message.extend(left_behind.clone().map(|ended| ended + &programs.unwrap_or_default()));
+        let ending = Ending { despite_quiet, ..ending };
         message.extend(ended.unkillable.as_deref().map(running_on));
         let outcome = end.with(if message.is_empty() { ending } else { ending.saying(message.join("; ")) });
         let stopped_because = stopped.then(|| why.to_owned());

@@ -13,6 +13,8 @@ pub(crate) struct Outcome {
     pub(crate) by_our_signal: bool,
     /// Whether that signal came before the command itself had ended, so that its work may be unfinished.
     pub(crate) cut_short: bool,
+    /// Whether work that the command had left in the background was stopped. The exit code is then never 0.
+    pub(crate) has_unfinished_work: bool,
     /// Whether the command has left processes that cannot be ended.
     pub(crate) runs_on: bool,
     /// Why the guardian stopped the command.
@@ -68,6 +70,7 @@ impl End {
         Outcome {
             by_our_signal: ending.by_interrupt_key,
             cut_short: false,
+            has_unfinished_work: false,
             ending,
             end: self,
             runs_on: false,

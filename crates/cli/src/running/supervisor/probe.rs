@@ -26,7 +26,7 @@ use crate::{
         exit::{self, Ending},
     },
     running::{
-        guardian::{self, LockedCommand, ProcessOptions},
+        guardian::{self, LockedCommand, ProcessOptions, Role},
         wire::{Channel, Report, Request, Start},
     },
 };
@@ -104,7 +104,7 @@ impl LockedCommand<'_> {
         let mut flags = CommandFlags::new([Probe::SHELL, "-c", script].map(Into::into).into(), None);
         flags.on_lost = OnLost::Kill;
         let locked = LockedCommand::new(self.global, &self.names, &self.lease_flags, &flags);
-        guardian::run(channel, &LockedCommand { stdout: Some(null.as_fd()), ..locked }, &options)
+        guardian::run(channel, &LockedCommand { stdout: Some(null.as_fd()), role: Role::HealthCheck, ..locked }, &options)
     }
 }
 

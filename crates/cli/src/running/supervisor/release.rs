@@ -2,15 +2,15 @@
 //!
 //! # Design
 //!
-//! **A loss that only the release finds is a message, and changes no outcome.** A command that ends before the next
-//! renewal can have lost its lock to an eviction or a restart of the store. Its work is done all the same, so the exit
-//! code and the recorded success stay. Rejected: exit code 76, after which a caller would repeat finished work.
+//! **A loss that only the release finds gives 76 like any other, but the result stays stored.** A command that ends
+//! before the next renewal can have lost its lock to an eviction or a failover, and another client may have worked
+//! beside it. The result of `once` and the success of a tick remain, so a caller that retries repeats nothing.
 
 use fencepost::{
     Error,
     claim::Release,
     clock::{BootClock, Clock, Moment},
-    jobs::RunNote,
+    jobs::{Outcome, RunNote},
 };
 
 use super::Supervisor;
@@ -26,7 +26,7 @@ const OUTLASTED: &str = "the release found that the lock was gone, so another cl
 
 impl Supervisor<'_> {
     /// Awaits the release. It adds the fences, the time since `began`, and any problem of the release to the ending. A
-    /// loss also goes into the `note` of the run's record.
+    /// loss also changes the run's record, through its `note`.
     pub(crate) async fn released(
         &self,
         release: impl Future<Output = Result<Release, Error>>,
@@ -36,37 +36,38 @@ impl Supervisor<'_> {
         note: Option<RunNote>,
     ) -> Ending {
         let lasted = BootClock.now().since(began);
-        let ending = match release.await.map(|found| self.unreported_loss(found, &ending)) {
-            Ok(None) => ending,
-            Ok(Some(loss)) => {
-                if let Some(note) = note {
-                    note.add(loss).await;
-                }
-                ending.adding(loss)
-            }
+        let ending = match release.await {
+            Ok(found) => self.with_late_loss(ending, found, note).await,
             Err(error) => ending.adding(error),
         };
         Ending { held_ms: Some(exit::millis(lasted)), ..ending.with_fences(&self.locked.names, &fences) }
     }
 
-    /// The message for a release that has just `found` the lock lost, unless `ending` reports that loss already. After
-    /// an attempt with an unknown outcome, the library counts a missing record as released (O3).
-    pub(crate) fn unreported_loss(&self, found: Release, ending: &Ending) -> Option<&'static str> {
+    /// Reports that the release has just `found` the lock lost, unless `ending` does so already. After an attempt with
+    /// an unknown outcome, the library counts a missing record as released (O3).
+    pub(crate) async fn with_late_loss(&self, ending: Ending, found: Release, note: Option<RunNote>) -> Ending {
+        let is_ignored = self.locked.command_flags.on_lost == OnLost::Ignore;
         // Such a command may outlast its lock on purpose, and then the store is not to blame.
-        let may_outlast =
-            self.locked.command_flags.on_lost == OnLost::Ignore && self.locked.lease_flags.max_hold.is_some();
+        let may_outlast = is_ignored && self.locked.lease_flags.max_hold.is_some();
         let loss = match found {
-            Release::Released => return None,
+            Release::Released => return ending,
             Release::AlreadyExpired if may_outlast => OUTLASTED,
             Release::AlreadyExpired => GONE,
             Release::HeldByOther => TAKEN,
         };
         // The exit code would not tell, since the command itself can return 76.
-        (ending.outcome != "lost" && BootClock.now() < self.unexplained_until.get()).then_some(loss)
-    }
+        if ending.outcome == "lost" || BootClock.now() >= self.unexplained_until.get() {
+            return ending;
+        }
 
-    /// Keeps the release from reporting a loss that the caller has reported.
-    pub(crate) fn mark_loss_as_reported(&self) {
-        self.unexplained_until.set(Moment::default());
+        if let Some(note) = note {
+            if is_ignored { note } else { note.failing(Outcome::LeaseLost, exit::LOST) }.add(loss).await;
+        }
+        if is_ignored {
+            return ending.adding(loss);
+        }
+        let code = ending.exit_code;
+        let ending = Ending { outcome: "lost".into(), exit_code: exit::LOST, ..ending }.adding(loss);
+        ending.adding(format!("check the work of the command, which ended with exit code {code}"))
     }
 }

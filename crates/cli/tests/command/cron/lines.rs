@@ -72,7 +72,7 @@ fn the_record_says_that_background_work_has_ended_with_a_killed_host() {
 
 #[test]
 #[ignore = "timed"]
-fn a_line_that_leaves_a_tunnel_succeeds_at_each_tick_and_its_record_says_what_was_ended() {
+fn a_line_that_leaves_a_tunnel_runs_at_each_tick_and_its_record_says_what_was_ended() {
     let world = World::new();
     write(&world, "# fencepost: --name a\n* * * * * * sleep 1000 &\n");
     let host = Host::start(&world, &["--attempts=3", "--allowed-delay=1h"]);
@@ -80,10 +80,10 @@ fn a_line_that_leaves_a_tunnel_succeeds_at_each_tick_and_its_record_says_what_wa
     host.stop();
     let runs = runs(&world, "a");
     for run in &runs[1..] {
-        assert_run(run, "succeeded", "ended 1 process that the command left behind: the next tick");
+        assert_run(run, "failed", "ended 1 process that the command left behind: the next tick");
         assert_eq!(run["attempt"], 1);
     }
-    world.finish(&["jobs", "--check"]).with_code(0);
+    assert_eq!(BTreeSet::from_iter(runs.iter().map(|run| run["tick_unix_ms"].as_u64())).len(), runs.len());
 }
 
 #[test]
@@ -94,11 +94,12 @@ fn background_processes_end_for_the_next_attempt_at_a_stop_and_at_the_time_limit
     let host = Host::start(&world, &["--attempts=4", "--grace=100ms", "--stop-timeout=0s"]);
     host.await_log("a: succeeded");
     host.stop();
-    by_hand(&world, "a", &["--max-hold=4s"]).ended().with_code(0);
+    by_hand(&world, "a", &["--max-hold=4s"]).ended().with_code(76);
+    world.finish(&["jobs", "--check"]).with_code(79);
     let runs = runs(&world, "a");
     assert_run(&runs[2], "failed", "ended 1 process");
-    assert_run(&runs[1], "succeeded", "left behind: fencepost was shutting down");
-    assert_run(&runs[0], "succeeded", "left behind: the time limit --max-hold");
+    assert_run(&runs[1], "failed", "left behind: fencepost was shutting down");
+    assert_run(&runs[0], "failed", "left behind: the time limit --max-hold");
 }
 
 #[test]

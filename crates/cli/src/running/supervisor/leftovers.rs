@@ -1,0 +1,78 @@
+//! Follows the processes that outlive the command, and fails the run if their work was cut off.
+
+use rustix::process::Signal;
+
+use super::{End, Outcome, Supervisor, job_control::RunsIn};
+use crate::{
+    os::{Caught, signals},
+    output::exit::{self, Ending},
+    running::{background::Programs, guardian::Role, wire::Ended},
+};
+
+/// What the supervisor knows of the processes that a command has left behind.
+pub(super) struct Leftovers {
+    /// The command's exit code.
+    code: u8,
+    /// How many signals had come when the command ended.
+    pub(super) earlier_signals: usize,
+    /// Whether they count as work. They do until a listing shows only daemons.
+    are_working: bool,
+    are_announced: bool,
+}
+
+impl Leftovers {
+    pub(super) fn new(role: Role, code: u8, earlier_signals: usize) -> Self {
+        Self { code, earlier_signals, are_working: role != Role::Leader, are_announced: false }
+    }
+}
+
+impl Supervisor<'_> {
+    /// Takes in a listing. The first one with work is announced even with `--quiet`, since the wait can be long.
+    pub(super) fn follow(&self, leftovers: &mut Leftovers, programs: Programs, place: &mut RunsIn) {
+        leftovers.are_working = programs.have_work();
+        if self.locked.role == Role::Command && leftovers.are_working && !leftovers.are_announced {
+            leftovers.are_announced = true;
+            // A shell's background processes ignore the interrupt key, so that key has to reach this process.
+            if leftovers.code == 0 && matches!(place, RunsIn::Own(_)) {
+                self.take_terminal_back(*place);
+                *place = RunsIn::Own(None);
+            }
+            let work = programs.work();
+            exit::say(&format!("the command has ended; keeping the lock until its background work finishes: {work}"));
+        }
+        self.background.send_replace(Some(programs));
+    }
+
+    /// Turns a success into a failure if background work was stopped: by one of the signals that `came`, or else by the
+    /// guardian, for the reason `why`.
+    pub(super) fn judge(&self, leftovers: &Leftovers, ended: &Ended, came: &[Caught], why: &str, outcome: Outcome) -> Outcome {
+        let (earlier, later) = came.split_at(leftovers.earlier_signals);
+        let late_signal = later.iter().find(|caught| signals::is_fatal(caught.number));
+        if !leftovers.are_working || ended.left_behind == 0 && ended.unkillable.is_none() && late_signal.is_none() {
+            return outcome;
+        }
+        let outcome = Outcome { has_unfinished_work: true, ..outcome };
+        if outcome.end != End::Code(0) {
+            return outcome;
+        }
+
+        let stopped = "so the command's background work did not finish";
+        let (outcome, ending) = match late_signal.or(earlier.iter().find(|caught| asks_to_end(caught.number))) {
+            Some(signal) => {
+                let ending = Ending::interrupted(*signal).saying(format!("fencepost got a signal, {stopped}"));
+                (Outcome { end: End::Code(ending.exit_code), by_our_signal: true, cut_short: true, ..outcome }, ending)
+            }
+            None => {
+                let ending = Ending::coded("lost", exit::LOST).saying(format!("{}: {why}, {stopped}", self.named(None)));
+                (Outcome { end: End::Stopped, stopped_because: Some(why.to_owned()), ..outcome }, ending)
+            }
+        };
+        let Ending { message, despite_quiet, .. } = outcome.ending;
+        Outcome { ending: Ending { despite_quiet, ..ending }.adding_any(message), ..outcome }
+    }
+}
+
+/// Whether the signal asks this process to end, whatever the command does with it.
+pub(super) fn asks_to_end(signal: i32) -> bool {
+    [Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw).contains(&signal)
+}

@@ -30,7 +30,7 @@ pub async fn story(url: &str) -> Result<Vec<String>, Box<dyn Error>> {
     let guard: ZooKeeperGuard = lease.guard().ok_or("the lease is lost")?;
 
     let mut lines = vec![format!("while it is held: {}", written(servers, &guard, "17")?)];
-    lease.release().await?;
+    lease.release().await?.check()?;
     // A writer that was paused in between, and does not know yet.
     lines.push(format!("after it was released: {}", written(servers, &guard, "3")?));
     lines.push(format!("and once more: {:?}", lease.guard::<ZooKeeperGuard>()));

@@ -136,7 +136,7 @@ async fn do_job(
             break;
         }
     }
-    lease.release().await?;
+    lease.release().await?.check()?;
     Ok(())
 }
 

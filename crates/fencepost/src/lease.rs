@@ -56,7 +56,7 @@ pub const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 /// let outcome = lease.run(import_prices()).await;
 ///
 /// // Release before you pass on an error, so that the lock is free in either case.
-/// lease.release().await?;
+/// lease.release().await?.check()?;
 /// outcome??;
 /// # Ok(())
 /// # }

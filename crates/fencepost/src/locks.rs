@@ -394,7 +394,7 @@ impl<P> Locks<P> {
     /// # async fn example(locks: fencepost::Locks<fencepost::Efficiency>) -> Result<(), fencepost::Error> {
     /// let mut lease = locks.lock("import").wait(std::time::Duration::from_secs(5)).await?;
     /// println!("this process holds the lock");
-    /// lease.release().await?;
+    /// lease.release().await?.check()?;
     /// # Ok(())
     /// # }
     /// ```

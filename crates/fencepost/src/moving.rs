@@ -144,7 +144,7 @@ impl MovingStore {
                         }
                     }
                     Claimed::Busy(busy) => {
-                        self.old.release(&claim.holding).await?;
+                        _ = self.old.release(&claim.holding).await?;
                         return Ok(Claimed::Busy(busy));
                     }
                     Claimed::Queued(busy) => return Ok(Claimed::Queued(busy)),

@@ -209,7 +209,7 @@ impl<P: Purpose, H: Hold> LockRequest<P, H> {
     /// match locks.lock("digest").wait(Duration::ZERO).attempt().await? {
     ///     Acquired(mut lease) => {
     ///         lease.run(send_digest()).await?;
-    ///         lease.release().await?;
+    ///         lease.release().await?.check()?;
     ///     }
     ///     Busy(contention) => println!("skipped: {contention}"),
     /// }

@@ -51,7 +51,7 @@ async fn sell_until(pool: PgPool, locks: Option<Locks<Correctness>>, end: Instan
             let mut lease = locks.lock(format!("items/{item}")).await?;
             let row = Row::new(&lease, "fenced_items").key("id", item);
             fenced(&pool, &[row], async |db| sell(db, FENCED, item).await).await?;
-            lease.release().await?;
+            _ = lease.release().await?;
         } else {
             let mut transaction = pool.begin().await?;
             sell(&mut transaction, PLAIN, item).await?;

@@ -117,7 +117,9 @@ fn guard_once(
     children: &OwnedFd,
     unreleased: &mut Unreleased,
 ) -> io::Result<Option<Channel>> {
-    let Some(Due { start, mut locks, lost, is_interrupted, signals }) = wait_for_start(&channel, unreleased)? else { return Ok(None) };
+    let Some(Due { start, mut locks, lost, is_interrupted, signals }) = wait_for_start(&channel, unreleased)? else {
+        return Ok(None);
+    };
     let not_started = |locks: Vec<OwnedFd>, why| {
         drop(locks);
         channel.send(&why, &[])

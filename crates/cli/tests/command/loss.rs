@@ -163,7 +163,8 @@ fn a_process_whose_name_ends_within_a_character_is_ended_too() {
     let world = World::new();
     let program = world.directory.path().join("резервирование");
     std::os::unix::fs::symlink("/bin/sleep", &program).unwrap();
-    let mut running = world.run(&["--grace", "200ms"], "a", &format!("{} 100 >&- 2>&- & echo $!; false", program.display()));
+    let mut running =
+        world.run(&["--grace", "200ms"], "a", &format!("{} 100 >&- 2>&- & echo $!; false", program.display()));
     let left = running.line_pid();
     assert_eq!(running.ended().code, 1);
     assert!(!is_alive(left), "it runs on");

@@ -77,7 +77,9 @@ fn the_keys_reach_a_run_that_waits_for_background_work() {
     typist.types("\x1a");
     typist.sees("Stopped");
     typist.types("fg; echo code $?.\n");
-    eventually(|| !std::fs::read_to_string(format!("/proc/{}/stat", world.who("a")["holders"][0]["pid"])).unwrap().contains(") T"));
+    eventually(|| {
+        !std::fs::read_to_string(format!("/proc/{}/stat", world.who("a")["holders"][0]["pid"])).unwrap().contains(") T")
+    });
     typist.types("\x03");
     typist.sees("did not finish");
 }

@@ -19,7 +19,10 @@ pub use self::{
     attempt::{Attempt, Contention},
     claimant::{Claimant, SERVICE_KEEPS_LABEL, SERVICE_TTL_LABEL},
 };
-use super::trail::Trail;
+use super::{
+    error::{Error, ErrorKind, Operation},
+    trail::Trail,
+};
 use crate::{clock::Sent, fence::Fence, limits::Ttl, mutex::Mutex, name::LockName, owner::Owner};
 
 /// How a client wants to hold a lock.
@@ -306,9 +309,10 @@ pub enum Renewal {
 /// The outcome of a release, which tells you whether you still held the lock.
 ///
 /// None of these is an error, but anything other than `Released` means that your work may have overlapped with another
-/// holder's.
+/// holder's. [`check`](Release::check) turns those outcomes into an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
+#[must_use = "the lease may have been lost before its release; add `.check()?` to fail in that case"]
 pub enum Release {
     /// You held the lock, and it is now free or has passed to the next waiter. A queued claim has left the queue.
     Released,
@@ -320,9 +324,22 @@ pub enum Release {
 }
 
 impl Release {
+    /// Turns a loss into an error, as in `lease.release().await?.check()?`.
+    ///
+    /// # Errors
+    /// Fails with [`ErrorKind::Lost`] for every outcome but `Released`.
+    pub fn check(self) -> Result<(), Error> {
+        let reason = match self {
+            Self::Released => return Ok(()),
+            Self::AlreadyExpired => LossReason::Expired,
+            Self::HeldByOther => LossReason::TakenOver,
+        };
+        let message = "the lease had ended before its release, so the work may have overlapped with another holder's";
+        Err(Error::new(ErrorKind::Lost(reason), Operation::Release, message).not_applied())
+    }
+
     /// Corrects the outcome if an earlier attempt of the same call was `unclear`. That attempt may have passed the lock
     /// on, so finding another holder does not prove a loss.
-    #[must_use]
     pub fn after_unclear(self, unclear: bool) -> Self {
         if unclear && self == Self::HeldByOther { Self::AlreadyExpired } else { self }
     }

@@ -57,7 +57,7 @@ const MAX_STDERR_BYTES: usize = 2048;
 ///     Err(_) => Outcome::LeaseLost,
 /// };
 /// recording.finish(outcome, None).await;
-/// lease.release().await?;
+/// lease.release().await?.check()?;
 /// # assert!(locks.jobs().get("backup").await?.last_success.is_some());
 /// # Ok(())
 /// # }

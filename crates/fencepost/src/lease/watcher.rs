@@ -30,7 +30,7 @@ use crate::client::{Client, watchdog::LeaseState};
 ///     (1..=100).try_for_each(|page| watcher.check().map(|()| convert(page)))
 /// });
 /// converting.await??;
-/// lease.release().await?;
+/// lease.release().await?.check()?;
 /// # Ok(())
 /// # }
 /// ```

@@ -38,7 +38,7 @@ use crate::{
 /// println!("writing with fence {}", writer.fence());
 /// let mut reader = writer.downgrade().await?;
 /// println!("read back under the same fence, {:?}", reader.fence());
-/// reader.release().await?;
+/// reader.release().await?.check()?;
 /// # Ok(())
 /// # }
 /// ```

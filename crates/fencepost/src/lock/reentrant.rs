@@ -42,8 +42,8 @@ use crate::{
 /// let inner = owner.lock("orders/1001").await?; // does not wait
 /// assert_eq!(inner.lease().fence(), outer.lease().fence());
 ///
-/// inner.leave().await?;
-/// outer.leave().await?; // releases the lock
+/// inner.leave().await?.check()?;
+/// outer.leave().await?.check()?; // releases the lock
 /// # Ok(())
 /// # }
 /// ```

@@ -360,7 +360,7 @@ mod tests {
             }
 
             member.view.send_replace(view("another"));
-            before.release().await.unwrap();
+            _ = before.release().await.unwrap();
             let given_back = async {
                 while !locks.store().inspect(None).await.unwrap().is_empty() {
                     tokio::task::yield_now().await;

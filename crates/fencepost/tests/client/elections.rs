@@ -93,7 +93,7 @@ async fn a_former_leader_leaves_the_value_of_a_successor_with_the_same_term() {
     let successor = lead("successor").await;
     assert_eq!(former.term(), successor.term());
     former.proclaim("still me").await.unwrap_err();
-    former.resign().await.unwrap();
+    _ = former.resign().await.unwrap();
     assert_eq!(election.observe().next().await.unwrap().unwrap().word, "successor");
 }
 

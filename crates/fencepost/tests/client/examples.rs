@@ -87,7 +87,7 @@ async fn a_worker_begins_a_job_only_when_its_last_owner_has_released_it() {
     until_done(&journals.join("B")).await;
     assert!(!journals.join("A").exists(), "job A has two owners");
 
-    job_a.release().await.unwrap();
+    _ = job_a.release().await.unwrap();
     until_done(&journals.join("A")).await;
 }
 

@@ -37,7 +37,7 @@ async fn each_grant_draws_a_higher_fence_and_only_its_own_locks() {
         last = lease.fence().get();
         let busy = locks.lock("x").wait(Duration::ZERO).attempt().await.unwrap();
         assert!(!matches!(busy, Acquired(_)));
-        lease.release().await.unwrap();
+        _ = lease.release().await.unwrap();
     }
     // Broken by force, as a failover would: the next one draws a higher one.
     let Acquired(first) = locks.lock("x").attempt().await.unwrap() else { panic!("it is free") };

@@ -130,7 +130,7 @@ async fn later_runs_push_out_a_vanished_run_and_never_a_running_one() {
         let recording = short.record_run(None);
         settle().await;
         recording.finish(Outcome::Succeeded, None).await;
-        short.release().await.unwrap();
+        _ = short.release().await.unwrap();
     }
     assert_eq!(outcomes(&locks, "a").await[MAX_RUNS..], [Outcome::Running]);
 

@@ -22,7 +22,7 @@ async fn a_label_that_is_called_priority_is_none() {
     waiting(&leads, 1).await;
     let mut labelled = tokio::spawn(labelled.campaign("labelled").label("priority", "9").attempt());
     waiting(&leads, 2).await;
-    first.resign().await.unwrap();
+    _ = first.resign().await.unwrap();
     tokio::select! {
         leads = &mut stated => assert_matches!(leads.unwrap().unwrap(), Acquired(_)),
         leads = &mut labelled => panic!("it went first by its label: {leads:?}"),

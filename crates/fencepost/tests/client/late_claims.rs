@@ -78,7 +78,7 @@ async fn c1_a_late_claim_is_released_after_its_detached_lease_and_not_before() {
     store.release(&Holding::exclusive(LockName::new("b").unwrap(), *late.owner())).await.unwrap();
     assert!(scene.is_held_after(5 * SECOND).await);
 
-    store.release(&late.holding).await.unwrap();
+    _ = store.release(&late.holding).await.unwrap();
     assert!(!scene.is_held_after(40 * SECOND).await);
     store.claim(&late, Patience::Once).await.unwrap();
     assert!(scene.is_held_after(Duration::ZERO).await);

@@ -189,7 +189,7 @@ async fn requests_for_shards_go_on_between_two_events() {
     let member = locks.members("group").unwrap().join("me", TTL).await.unwrap();
     let mut shards = member.shards(2, Duration::from_secs(30)).unwrap();
     let _second = shards.next().await.unwrap();
-    before.release().await.unwrap();
+    _ = before.release().await.unwrap();
     crate::faults::settle().await;
     let first = locks.store().inspect(Some(before.name())).await.unwrap();
     assert!(first[0].holders[0].expires_in > Some(Duration::from_secs(20)), "it has confirmed the offer: {first:?}");

@@ -58,7 +58,7 @@ async fn clients_of_two_steps_do_not_wait_for_each_other() {
         let waiting =
             waiters.map(|locks| tokio::spawn(async move { drop(held(locks.lock("x").attempt().await.unwrap())) }));
         sleep(&BootClock, Duration::from_millis(5)).await;
-        holder.release().await.unwrap();
+        _ = holder.release().await.unwrap();
         for waiter in waiting {
             tokio::time::timeout(Duration::from_secs(5), waiter).await.expect("each gets its turn").unwrap();
         }
@@ -101,7 +101,7 @@ async fn f1_each_client_of_step_3_renews_the_mark_also_after_a_listing() {
         let locks = Locks::builder(&urls[step]).clock(Arc::new(clock.clone())).open().await.unwrap().fenced().unwrap();
         locks.store().inspect(None).await.unwrap();
         let mut lease = held(locks.lock("x").attempt().await.unwrap());
-        lease.release().await.unwrap();
+        _ = lease.release().await.unwrap();
         lease.fence()
     };
     fence_in(2).await;
@@ -192,7 +192,7 @@ async fn a_waiter_keeps_its_turn_in_the_old_store_for_longer_than_its_ttl() {
     assert_eq!(old.len(), 1, "{old:?}");
     let both = at(&urls[2]).await.store().inspect(None).await.unwrap();
     assert_eq!((both[0].holders.len(), both[0].waiters.len()), (1, 1), "{both:?}");
-    holder.release().await.unwrap();
+    _ = holder.release().await.unwrap();
     let lease = held(waiting.await.unwrap().unwrap());
     assert!(lease.remaining().unwrap() > Duration::ZERO);
 }
@@ -281,7 +281,7 @@ async fn a_waiter_that_loses_the_old_lock_gives_up_its_place_in_the_new_store() 
 
     at(old).await.store().force(&LockName::new("x").unwrap(), None).await.unwrap();
     sleep(&BootClock, Duration::from_millis(500)).await; // until the first one has tried to renew
-    holder.release().await.unwrap();
+    _ = holder.release().await.unwrap();
     for waiter in waiters {
         tokio::time::timeout(Duration::from_secs(10), waiter).await.expect("each gets its turn").unwrap();
     }
@@ -312,7 +312,7 @@ async fn a_waiter_that_is_cut_off_from_the_old_store_keeps_no_lock_in_the_new_on
     let next = waits(redis.address());
     sleep(&BootClock, Duration::from_millis(100)).await; // until the first one waits for nothing but the new store
     network.set(Condition::Cut);
-    holder.release().await.unwrap();
+    _ = holder.release().await.unwrap();
     tokio::time::timeout(Duration::from_secs(10), next).await.expect("the next one gets both locks").unwrap();
     network.set(Condition::Fair);
     tokio::time::timeout(Duration::from_secs(10), cut_off).await.expect("each gets its turn").unwrap();
@@ -364,7 +364,7 @@ async fn a_grant_that_the_next_step_can_pass_is_not_listed_with_its_owner_token(
         assert!(is_listed().await);
         neighbour.store().force(&name, None).await.unwrap();
         assert!(!is_listed().await);
-        moving.store().release(&claim.holding).await.unwrap();
+        _ = moving.store().release(&claim.holding).await.unwrap();
     }
 }
 
@@ -379,7 +379,7 @@ async fn f1_fences_rise_over_a_move_from_redlock() {
         let locks = Locks::open(&url).await.unwrap().for_efficiency();
         let mut lease = locks.lock("x").attempt().await.unwrap().acquired().unwrap();
         fences.push(lease.issued_fence());
-        lease.release().await.unwrap();
+        _ = lease.release().await.unwrap();
     }
     assert!(fences[0].is_some() && fences[2] > fences[0], "{fences:?}");
 }
@@ -393,7 +393,7 @@ async fn o3_a_release_counts_though_the_holder_was_quicker_in_the_other_store() 
         let holding = Holding::exclusive(LockName::new("x").unwrap(), Owner::random().unwrap());
         let claim = Claim { holding, ttl: Ttl::DEFAULT, claimant: Claimant::here().into() };
         moving.store().claim(&claim, Patience::Once).await.unwrap();
-        other.store().release(&claim.holding).await.unwrap();
+        _ = other.store().release(&claim.holding).await.unwrap();
         assert_eq!(moving.store().release(&claim.holding).await.unwrap(), Release::Released);
     }
 }

@@ -145,7 +145,7 @@ async fn one_of_each(locks: Locks<Correctness>) {
     let mut second = held(second.unwrap());
     locks.store().force(&LockName::new("a").unwrap(), None).await.unwrap();
     second.lost().await;
-    second.release().await.unwrap();
+    _ = second.release().await.unwrap();
     locks.close().await;
 }
 
@@ -190,8 +190,8 @@ fn waits_behind_a_hung_holder_show_in_their_group_and_candidates_do_not() {
         expect(&[("waits_total orders/eu/ gave_up", 1.0), ("waiters orders/eu/", 1.0)]);
         expect(&[("slow_waiters orders/eu/", 1.0), ("slow_waiters other", 0.0)]);
 
-        hung.release().await.unwrap();
-        held(patient.await.unwrap().unwrap()).release().await.unwrap();
+        _ = hung.release().await.unwrap();
+        _ = held(patient.await.unwrap().unwrap()).release().await.unwrap();
         expect(&[("waits_total orders/eu/ acquired", 1.0), ("holders orders/eu/", 0.0)]);
         expect(&[("waiters orders/eu/", 0.0), ("slow_waiters orders/eu/", 0.0)]);
     };
@@ -234,7 +234,7 @@ fn gauges_say_whether_this_process_leads_and_when_it_has_won() {
         assert_matches!(election.campaign("b").wait(Duration::ZERO).attempt().await.unwrap(), Attempt::Busy(_));
         assert_eq!((gauge("leading"), gauge("won_timestamp_seconds")), (Some(0.0), None));
 
-        rival.resign().await.unwrap();
+        _ = rival.resign().await.unwrap();
         let deposed = election.campaign("b").await.unwrap();
         let won = gauge("won_timestamp_seconds").unwrap();
         assert_eq!(gauge("leading"), Some(1.0));
@@ -246,7 +246,7 @@ fn gauges_say_whether_this_process_leads_and_when_it_has_won() {
         let leadership = election.campaign("b").await.unwrap();
         assert_eq!(gauge("leading"), Some(1.0));
         assert!(gauge("won_timestamp_seconds") > Some(won));
-        leadership.resign().await.unwrap();
+        _ = leadership.resign().await.unwrap();
         settle().await;
         assert_eq!(gauge("leading"), Some(0.0));
     };

@@ -231,7 +231,7 @@ async fn o2_a_claim_that_the_store_has_undone_is_repeated_with_another_owner_tok
     });
     let locks = store.await.locks(clock);
     let mut lease = held(locks.lock("a").attempt().await.unwrap());
-    locks.store().release(undone.get().unwrap()).await.unwrap(); // it arrives late
+    _ = locks.store().release(undone.get().unwrap()).await.unwrap(); // it arrives late
     assert_eq!(lease.release().await.unwrap(), Release::Released);
 }
 

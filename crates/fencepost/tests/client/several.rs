@@ -44,7 +44,7 @@ async fn more_than_the_store_takes_in_one_step_are_taken_one_after_the_other() {
         let attempt = locks.several(names).wait(Duration::ZERO).attempt().await.unwrap();
         let mut several = attempt.acquired().expect("all are free");
         assert_eq!(several.leases().len(), leases);
-        several.release().await.unwrap();
+        _ = several.release().await.unwrap();
     }
     let _busy = held(locks.lock("c").attempt().await.unwrap());
     let attempt = locks.several(["a", "b", "c"]).wait(Duration::ZERO).attempt().await.unwrap();

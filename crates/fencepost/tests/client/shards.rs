@@ -139,7 +139,7 @@ async fn a_program_that_calls_lost_in_time_gets_no_further_event() {
     let mut lease = alone.gain(&mut shards).await;
     shards.lost(0); // before the release
     assert_matches!(alone.event(&mut shards).await, None);
-    lease.release().await.unwrap();
+    _ = lease.release().await.unwrap();
     let _lease = alone.gain(&mut shards).await;
     assert_matches!(alone.event(&mut shards).await, None);
 }

@@ -37,7 +37,7 @@ macro_rules! serves_all_kinds {
             let rows = [Row::new(&lease, table).key("id", id)];
             fenced(pool, &rows, async |db| Ok::<_, Error>(db.execute(pay).await?)).await.unwrap();
             drop(rows);
-            lease.release().await.unwrap();
+            _ = lease.release().await.unwrap();
         };
 
         for (id, pool, table) in [(1, &owner, "invoices"), (2, &owner, "shown"), (3, &clerk, "invoices")] {
@@ -63,7 +63,7 @@ macro_rules! serves_all_kinds {
         let elsewhere = open(&format!("other{}", $url.replace(|c: char| !c.is_ascii_digit(), ""))).await;
         let mut wrong = take(&elsewhere, "wrong").await;
         while wrong.fence() < lease.fence() {
-            wrong.release().await.unwrap();
+            _ = wrong.release().await.unwrap();
             wrong = take(&elsewhere, "wrong").await;
         }
         assert_eq!(wrong.fence(), lease.fence());

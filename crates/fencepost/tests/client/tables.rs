@@ -54,7 +54,7 @@ macro_rules! keeps_all_promises {
             assert_matches!(run(&both[..1], transfer).await, Err(Error::WrongLock(_)));
         }
         for lease in &mut leases {
-            lease.release().await.unwrap();
+            _ = lease.release().await.unwrap();
         }
 
         // The same with `several`, in a task of its own, which needs the future to be `Send`.
@@ -80,7 +80,7 @@ macro_rules! keeps_all_promises {
                 locks.store().force(late.name(), None).await?;
                 let mut next = take(&locks, "late").await;
                 run(&[Row::new(&next, "accounts").key("id", id)], newer).await.unwrap();
-                next.release().await?;
+                _ = next.release().await?;
                 Ok(db.execute(older).await?)
             });
             assert!(matches!(outcome.await, Err(Error::Stale(_))), "{newer}; {older}");

@@ -81,6 +81,6 @@ async fn plain_connections_need_no_provider() {
     migrate_url(StoreUrl::parse(&database).unwrap()).await.unwrap();
     for url in [redis.url(), database, deno.url(), format!("file:{}", directory.path().display())] {
         let locks = Locks::open(&url).await.unwrap().for_efficiency();
-        locks.lock("a").await.unwrap().release().await.unwrap();
+        _ = locks.lock("a").await.unwrap().release().await.unwrap();
     }
 }

@@ -22,7 +22,7 @@ async fn a_waiter_learns_who_holds_the_lock_now_and_for_how_long_yet() {
     let waiting = tokio::spawn(ours.lock("a").wait(WAIT).attempt());
     settle().await;
     clock.advance(Duration::from_secs(1));
-    first.release().await.unwrap();
+    _ = first.release().await.unwrap();
     settle().await;
     let _second = held(second.await.unwrap().unwrap());
     for _ in 0..WAIT.as_secs() {

@@ -168,7 +168,7 @@ async fn zookeeper_is_measured_next_to_its_requests_and_left_clean() {
     let locks = Locks::open(&server.url()).await.unwrap().for_efficiency();
     for number in 0..200 {
         let attempt = locks.lock(format!("warm-up-{number}")).attempt().await.unwrap();
-        attempt.acquired().unwrap().release().await.unwrap();
+        _ = attempt.acquired().unwrap().release().await.unwrap();
     }
     locks.close().await; // its heartbeats would be counted
     let report = measured(&Plan { total: Duration::from_secs(5), ..small(server.url()) }).await;

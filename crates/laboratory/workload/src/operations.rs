@@ -199,7 +199,7 @@ impl Workload<'_> {
         let Acquired(mut reader) = lock.read().ttl(self.ttl()).wait(wait).attempt().await? else { return Ok(()) };
         self.granted(&reader, Holding::Shared, asked);
         self.releasing(&reader);
-        reader.release().await?;
+        _ = reader.release().await?;
         let asked = self.task.now();
         let Acquired(writer) = lock.write().ttl(self.ttl()).wait(wait).attempt().await? else { return Ok(()) };
         self.work(writer, Holding::Alone, asked).await

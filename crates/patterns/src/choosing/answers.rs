@@ -240,9 +240,8 @@ async fn rebuild_cache(url: &str) -> Result<(), fencepost::Error> {
     let Acquired(mut lease) = locks.lock(\"cache\").wait(Duration::ZERO).attempt().await? else {
         return Ok(()); // another process does it
     };
-    let outcome = lease.run(async { /* the work, which is dropped if the lease is lost */ }).await;
-    lease.release().await?;
-    outcome
+    lease.run(async { /* the work, which is dropped if the lease is lost */ }).await?;
+    lease.release().await?.check()
 }",
     by_hand: &[
         ByHand {

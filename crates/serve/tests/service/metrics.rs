@@ -41,7 +41,7 @@ async fn the_page_of_a_candidate_has_its_gauges() {
     page.leads(leadership.lease().watcher(), leadership.term(), "me", Duration::ZERO);
     let (leading, won) = scrape();
     assert!(leading == [1.0] && won[0] > 1e9, "{leading:?} {won:?}");
-    leadership.resign().await.unwrap();
+    _ = leadership.resign().await.unwrap();
     assert_eq!(scrape(), (vec![0.0], won));
 }
 

@@ -99,7 +99,7 @@ pub async fn log_fences(locks: &Locks<Correctness>, name: &str, count: u64, log:
         let mut lease = taken(locks, name).await;
         let line = format!("{}\n", lease.fence());
         log.write_all(line.as_bytes()).expect("a log"); // one call, which appends in one piece
-        lease.release().await.expect("an answer");
+        _ = lease.release().await.expect("an answer");
     }
 }
 

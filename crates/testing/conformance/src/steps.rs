@@ -141,7 +141,7 @@ pub(crate) async fn is_busy(locks: &Locks<Efficiency>, lock: &str) -> bool {
     let attempt = locks.lock(lock).ttl(LONG).wait(Duration::ZERO).attempt().await;
     match attempt.expect("the claim must be answered") {
         Acquired(mut lease) => {
-            lease.release().await.expect("the release must be answered");
+            _ = lease.release().await.expect("the release must be answered");
             false
         }
         Attempt::Busy(_) => true,

@@ -60,7 +60,7 @@ async fn host(urls: &[String], lock: &str, resource: &Resource, mut step: watch:
                 "{lock}: no fence"
             );
             lease.run(resource.work(lock, fence)).await.expect("the lease lasts");
-            lease.release().await.expect("the stores answer");
+            _ = lease.release().await.expect("the stores answer");
         }
         locks.close().await;
     }
@@ -188,7 +188,7 @@ async fn a_store_whose_fences_are_too_low_is_refused_in_step_3_and_disturbs_no_o
         let Ok(Acquired(mut lease)) = two.lock("x").attempt().await else { panic!("the lock is free") };
         assert!(Some(lease.fence()) > last, "{:?} after {last:?}", lease.fence());
         last = Some(lease.fence());
-        lease.release().await.expect("the stores answer");
+        _ = lease.release().await.expect("the stores answer");
         let error = three.lock("x").attempt().await.expect_err("no revision of etcd is as high as the time");
         assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");
         assert!(error.to_string().contains("docs/operations/move-to-another-store.md"), "{error}");
@@ -197,7 +197,7 @@ async fn a_store_whose_fences_are_too_low_is_refused_in_step_3_and_disturbs_no_o
             let Ok(Acquired(mut reader)) = three.read_write(lock).read().attempt().await else {
                 panic!("the lock is free")
             };
-            reader.release().await.expect("the stores answer");
+            _ = reader.release().await.expect("the stores answer");
         }
     }
 

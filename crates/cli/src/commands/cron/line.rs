@@ -197,7 +197,8 @@ impl Run<'_> {
         };
 
         // The guardian needs its deadlines also while a slow store takes the record.
-        let (ending, (outcome, ended)) = tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
+        let (ending, (outcome, ended)) =
+            tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
         if outcome.has_unfinished_work && code == 0 {
             let ended = ended.or(outcome.ending.message.clone()).unwrap_or_default();
             note.failing(jobs::Outcome::Failed, outcome.ending.exit_code).replace(Some(&ended)).await;

@@ -104,7 +104,11 @@ impl LockedCommand<'_> {
         let mut flags = CommandFlags::new([Probe::SHELL, "-c", script].map(Into::into).into(), None);
         flags.on_lost = OnLost::Kill;
         let locked = LockedCommand::new(self.global, &self.names, &self.lease_flags, &flags);
-        guardian::run(channel, &LockedCommand { stdout: Some(null.as_fd()), role: Role::HealthCheck, ..locked }, &options)
+        guardian::run(
+            channel,
+            &LockedCommand { stdout: Some(null.as_fd()), role: Role::HealthCheck, ..locked },
+            &options,
+        )
     }
 }
 

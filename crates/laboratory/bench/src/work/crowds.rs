@@ -109,7 +109,7 @@ async fn waiters(target: &Target, count: usize) -> Result<f64, Error> {
     queued(&waiters, &name, count).await?;
     let began = now();
     for mut lease in held {
-        lease.release().await?;
+        _ = lease.release().await?;
     }
 
     while let Some(served) = waiting.join_next().await {

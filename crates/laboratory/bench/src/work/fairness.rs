@@ -126,7 +126,7 @@ async fn one(store: &dyn Store, name: &LockName, ticks: &AtomicU64) -> Result<Tu
     let granted = tick();
     // Hold the lock for a moment, so that other tasks can queue even on a store whose calls never yield.
     tokio::task::yield_now().await;
-    store.release(&claim.holding).await?;
+    _ = store.release(&claim.holding).await?;
     Ok(Turn { asked, queued, granted })
 }
 

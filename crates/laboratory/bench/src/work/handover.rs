@@ -136,7 +136,7 @@ impl Batch {
 
     async fn pass_on(&mut self) -> Result<Duration, Error> {
         let sent = now();
-        self.lease.release().await?;
+        _ = self.lease.release().await?;
         let (at, attempt) =
             self.grants.recv().await.ok_or_else(|| broken("a waiter ended without an answer".into()))?;
         self.lease = granted(attempt?)?;
@@ -150,7 +150,7 @@ impl Batch {
             self.pass_on().await?;
         }
         self.tasks.shutdown().await;
-        self.lease.release().await?;
+        _ = self.lease.release().await?;
         if self.waiting > 0 {
             std::mem::replace(waiters, target.client().await?).close().await;
         }

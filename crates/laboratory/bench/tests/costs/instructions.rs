@@ -40,7 +40,7 @@ fn postgres_runs_no_more_instructions() {
     let [locks, _] = &clients;
 
     guards.check("a free lock", 303, async || {
-        locks.lock("free").attempt().await.unwrap().acquired().unwrap().release().await.unwrap();
+        _ = locks.lock("free").attempt().await.unwrap().acquired().unwrap().release().await.unwrap();
     });
 
     let (mut bank, connection) = guards.runtime.block_on(tokio_postgres::connect(&url, NoTls)).unwrap();
@@ -51,7 +51,7 @@ fn postgres_runs_no_more_instructions() {
         let transaction = bank.transaction().await.unwrap();
         amounts.transfer(&transaction, &"from", &"to", 1).await.unwrap().unwrap();
         transaction.commit().await.unwrap();
-        both.release().await.unwrap();
+        _ = both.release().await.unwrap();
     });
 
     let mut turns = Turns::new(&clients, [&["one"], &["one"]]);

@@ -276,7 +276,7 @@ fn runtime() -> Runtime {
 async fn take_and_release(locks: &Locks<Efficiency>, name: &str) {
     for _ in 0..TIMES {
         let Acquired(mut lease) = locks.lock(name).attempt().await.unwrap() else { panic!("it is free") };
-        lease.release().await.unwrap();
+        _ = lease.release().await.unwrap();
     }
 }
 
@@ -287,7 +287,7 @@ async fn hand_over(locks: &Locks<Efficiency>) {
         while turns.fetch_add(1, Relaxed) < TIMES {
             let Acquired(mut lease) = locks.lock("costs/wanted").attempt().await.unwrap() else { panic!("no limit") };
             tokio::task::yield_now().await; // in a directory, nothing else lets the others come
-            lease.release().await.unwrap();
+            _ = lease.release().await.unwrap();
         }
     };
     join_all((0..3).map(take_turns)).await;

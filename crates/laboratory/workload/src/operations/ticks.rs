@@ -45,7 +45,7 @@ impl Workload<'_> {
         match begun {
             TickBegun::Ours { mut lease, turn, .. } => {
                 self.attempt(job, &lease, *turn).await?;
-                lease.release().await?;
+                _ = lease.release().await?;
             }
             TickBegun::Skipped(skipped) => {
                 // A call that acquired again has lost a lease, and other calls may have seen its attempt before that.

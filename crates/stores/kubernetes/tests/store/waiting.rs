@@ -39,7 +39,7 @@ async fn w1_a_new_leader_follows_a_resignation_at_once() {
         someone_waits(&store).await;
         sleep(ms(200)).await;
         let began = now();
-        leader.resign().await.unwrap();
+        _ = leader.resign().await.unwrap();
         leader = next.await.unwrap();
         times.push(now().since(began));
     }

@@ -20,7 +20,7 @@ async fn a_file_that_was_moved_while_it_lay_open_is_nobodys_lock() {
     assert!(granted(&other, &held).await.fence.unwrap().get() > last);
     let answer = store.claim(&claim("x"), Patience::Once).await.unwrap();
     assert!(matches!(answer, Claimed::Busy(_)), "{answer:?}");
-    other.release(&held.holding).await.unwrap();
+    _ = other.release(&held.holding).await.unwrap();
     fence(&store, "x").await;
 }
 
@@ -135,7 +135,7 @@ async fn w3_the_order_holds_when_some_give_up() {
         let task = tokio::spawn(async move {
             turning.turn(&turned).await.unwrap();
             sender.send(number).unwrap();
-            turning.release(&turned.holding).await.unwrap();
+            _ = turning.release(&turned.holding).await.unwrap();
         });
 
         if number % 3 == 1 {
@@ -153,7 +153,7 @@ async fn w3_the_order_holds_when_some_give_up() {
         }
     }
 
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     for (number, waiter) in stay {
         if waiter.is_none() {
             assert_eq!(super::within(order.recv()).await, Some(number));

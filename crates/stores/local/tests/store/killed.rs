@@ -87,7 +87,7 @@ async fn take_again_and_again(name: &str, directory: &Path) {
             let line = format!("{}.\n", grant.fence.unwrap().get());
             log.write_all(line.as_bytes()).unwrap();
         }
-        store.release(&claim.holding).await.unwrap();
+        _ = store.release(&claim.holding).await.unwrap();
         if round == 0 {
             report("once");
         }
@@ -155,6 +155,6 @@ async fn outlive(test: &str, directory: &Path) {
         within(turn).await.unwrap().unwrap();
         let took = BootClock.now().since(died);
         assert!(took < AT_ONCE, "{next} behind {held}: {took:?}");
-        store.release(&claim.holding).await.unwrap();
+        _ = store.release(&claim.holding).await.unwrap();
     }
 }

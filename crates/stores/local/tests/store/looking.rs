@@ -73,7 +73,7 @@ async fn files_of_dead_owners_are_neither_listed_nor_removed() {
     let seat = scene.file("shared.seats").join(reader.owner().to_string());
     let left = [&ticket, &seat].map(|path| fs::read(path).unwrap());
     for gone in [&waiter, &reader] {
-        dies.release(&gone.holding).await.unwrap();
+        _ = dies.release(&gone.holding).await.unwrap();
     }
     fs::create_dir_all(scene.file("x.queue")).unwrap();
     [&ticket, &seat].into_iter().zip(left).for_each(|(path, left)| fs::write(path, left).unwrap());

@@ -222,11 +222,11 @@ async fn w3_a_newcomer_gives_way_to_waiters() {
     let held = claim("x");
     granted(&store, &held).await;
     let waiter = queued(&store, "x").await;
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     let answer = store.claim(&claim("x"), Patience::Once).await.unwrap();
     assert!(matches!(answer, Claimed::Busy(ref busy) if busy.ahead == Some(1)), "{answer:?}");
     within(store.turn(&waiter)).await.unwrap();
-    store.release(&waiter.holding).await.unwrap();
+    _ = store.release(&waiter.holding).await.unwrap();
     fence(&store, "x").await;
     assert!(!scene.file("x.queue").exists());
 }
@@ -243,9 +243,9 @@ async fn w3_a_dead_ticket_is_passed_over() {
     // Recreates the ticket as a killed process leaves it: present, but not locked.
     let ticket = scene.file("x.queue").join(format!("{:020}", 1));
     let left = fs::read(&ticket).unwrap();
-    dying.release(&first.holding).await.unwrap();
+    _ = dying.release(&first.holding).await.unwrap();
     fs::write(&ticket, left).unwrap();
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     within(store.turn(&second)).await.unwrap();
     assert!(!ticket.exists());
 }
@@ -262,11 +262,11 @@ async fn w1_a_dead_ticket_that_somebody_looks_at_is_passed_over() {
     let second = queued(&store, "x").await;
     let ticket = scene.file("x.queue").join(format!("{:020}", 1));
     let left = fs::read(&ticket).unwrap();
-    dying.release(&first.holding).await.unwrap();
+    _ = dying.release(&first.holding).await.unwrap();
     fs::write(&ticket, left).unwrap();
     let looks = fs::File::open(&ticket).unwrap();
     rustix::fs::flock(&looks, rustix::fs::FlockOperation::LockShared).unwrap();
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     within(store.turn(&second)).await.unwrap();
 }
 
@@ -280,10 +280,10 @@ async fn a_release_frees_the_lock_although_children_have_the_descriptor() {
     let descriptor = store.descriptor(&held.holding).unwrap().unwrap();
     let mut given = Command::new("sleep").arg("60").stdin(Stdio::from(descriptor)).spawn().unwrap();
     let waiter = queued(&store, "x").await;
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     // A release unlocks, also if other processes have the descriptor.
     within(store.turn(&waiter)).await.unwrap();
-    store.release(&waiter.holding).await.unwrap();
+    _ = store.release(&waiter.holding).await.unwrap();
     for child in [&mut plain, &mut given] {
         child.kill().ok();
         child.wait().unwrap();

@@ -30,7 +30,7 @@ async fn nothing_of_an_unused_name_stays_but_a_foreign_file_does() {
     let mut reader = claim("read");
     reader.holding = Holding::one(Want { name: reader.name().clone(), mode: Mode::Shared }, *reader.owner());
     granted(&store, &reader).await;
-    store.release(&reader.holding).await.unwrap();
+    _ = store.release(&reader.holding).await.unwrap();
     fs::create_dir(scene.file("read.queue")).unwrap();
     fs::write(scene.file("read.queue/00000000000000000001"), "of a dead waiter").unwrap();
     fs::write(scene.file("foreign.lock"), "not ours").unwrap();
@@ -64,7 +64,7 @@ async fn w3_a_free_lock_with_a_waiter_stays() {
     let holder = claim("x");
     granted(&store, &holder).await;
     queued(&store, "x").await;
-    store.release(&holder.holding).await.unwrap();
+    _ = store.release(&holder.holding).await.unwrap();
     assert_eq!(prune(&scene).await.locks, 0);
 }
 

@@ -67,7 +67,7 @@ async fn a_release_frees_the_seat_although_children_have_the_descriptor() {
         async move { store.turn(&writer).await }
     });
     clock::sleep(&BootClock, Duration::from_millis(50)).await; // the writer watches by now
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     within(turn).await.unwrap().unwrap();
     child.kill().ok();
     child.wait().unwrap();
@@ -170,7 +170,7 @@ async fn a_seat_at_a_removed_file_blocks_nobody() {
     granted(&store, &held).await;
     fs::remove_file(scene.file("s.lock")).unwrap();
     assert_eq!(&*granted(&other, &beside).await.slots, [0, 1, 2]);
-    other.release(&beside.holding).await.unwrap();
+    _ = other.release(&beside.holding).await.unwrap();
     granted(&other, &writer).await;
 }
 
@@ -199,7 +199,7 @@ async fn l4_a_reader_learns_that_the_file_of_its_lock_was_replaced() {
     let reader = reader();
     granted(&other, &writer).await;
     waits(&store, &reader).await;
-    other.release(&writer.holding).await.unwrap();
+    _ = other.release(&writer.holding).await.unwrap();
     within(store.turn(&reader)).await.unwrap();
     std::thread::sleep(Duration::from_millis(20)); // birth times have a coarse resolution
     fs::remove_file(scene.file("x.lock")).unwrap();
@@ -235,12 +235,12 @@ async fn w3_a_reader_behind_a_writer_that_gave_way_passes_nobody() {
     let last = reader();
     granted(&store, &holder).await;
     waits(&store, &first).await;
-    store.release(&holder.holding).await.unwrap();
+    _ = store.release(&holder.holding).await.unwrap();
     waits(&store, &writer).await;
     waits(&store, &last).await;
     let leaving = async {
         clock::sleep(&BootClock, Duration::from_millis(50)).await;
-        store.release(&writer.holding).await.unwrap();
+        _ = store.release(&writer.holding).await.unwrap();
     };
     let (turn, ()) = tokio::join!(tokio::time::timeout(Duration::from_millis(400), store.turn(&last)), leaving);
     assert!(turn.is_err(), "{turn:?}");
@@ -307,7 +307,7 @@ async fn a_refused_lock_keeps_the_changed_limit_for_the_waiters() {
     waits(&store, &first).await;
     waits(&store, &second).await;
     store.resize(held.name(), 1).await.unwrap();
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     refused(&store, "s").await;
     within(store.turn(&first)).await.unwrap();
     assert!(tokio::time::timeout(Duration::from_millis(200), store.turn(&second)).await.is_err());
@@ -345,7 +345,7 @@ async fn a_file_that_was_emptied_keeps_its_readers_and_permits() {
     assert!(is_busy(&other, &claim("x")).await);
     assert_eq!(other.inspect(Some(reading.name())).await.unwrap()[0].holders[0].owner, Some(*reading.owner()));
     assert_eq!(&*granted(&other, &permits(1, 2)).await.slots, [1]);
-    store.release(&reading.holding).await.unwrap();
+    _ = store.release(&reading.holding).await.unwrap();
     granted(&other, &claim("x")).await;
 }
 

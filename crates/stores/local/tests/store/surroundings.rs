@@ -52,7 +52,7 @@ async fn l4_a_reader_is_notified_although_no_watch_is_left_for_its_seat() {
     store.report_losses(reporter);
     granted(&store, &held).await;
     clock::sleep(&BootClock, Duration::from_millis(300)).await;
-    open(&directory).unwrap().release(&held.holding).await.unwrap();
+    _ = open(&directory).unwrap().release(&held.holding).await.unwrap();
     assert_eq!(within(losses.recv()).await, Some((*held.owner(), LossReason::Deleted)));
 }
 

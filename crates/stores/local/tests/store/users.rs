@@ -100,14 +100,14 @@ async fn used(directory: &Path) -> Result<(), Error> {
 
         let waiter = claim("x");
         assert_matches!(other.claim(&waiter, Patience::Queue).await?, Claimed::Queued(_));
-        store.release(&held.holding).await?;
+        _ = store.release(&held.holding).await?;
         within(other.turn(&waiter)).await?;
-        other.release(&waiter.holding).await?;
+        _ = other.release(&waiter.holding).await?;
         let want = Want { name: LockName::new("shared").unwrap(), mode: Mode::Shared };
         let reader = Claim { holding: Holding::one(want, Owner::random()?), ..claim("shared") };
         assert_matches!(store.claim(&reader, Patience::Once).await?, Claimed::Granted(_));
 
-        store.release(&reader.holding).await?;
+        _ = store.release(&reader.holding).await?;
         for number in 0..4 {
             raised(&store, &format!("{number}")).await?;
         }
@@ -191,7 +191,7 @@ async fn w1_a_dead_waiter_of_another_user_blocks_nobody() {
     let mut waits = Helper::start(&executable, Some(SOMEBODY_ELSE), TEST, "wait", &locks);
     waits.await_line("queued");
     dies.kill();
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     waits.await_line("granted");
     waits.kill();
     // The tickets of the two dead waiters do not block a newcomer either.
@@ -240,7 +240,7 @@ async fn w1_a_dead_holder_of_another_user_does_not_keep_a_waiter_awake() {
         let counts = fs::read_to_string(format!("/proc/{}/io", waits.pid())).unwrap();
         let reads: u32 = counts.lines().find_map(|line| line.strip_prefix("syscr: ")).unwrap().parse().unwrap();
         assert!(reads < 200, "{waiter:?}: {reads} reads");
-        store.release(&held.holding).await.unwrap();
+        _ = store.release(&held.holding).await.unwrap();
         waits.await_line("granted");
     }
 }

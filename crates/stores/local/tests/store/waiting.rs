@@ -24,7 +24,7 @@ async fn w1_a_waiter_behind_another_gets_its_turn_without_an_event() {
     let second = queued(&store, "x").await;
     let ticket = scene.file("x.queue").join(format!("{:020}", 1));
     let dead = fs::read(&ticket).unwrap();
-    store.release(&first.holding).await.unwrap();
+    _ = store.release(&first.holding).await.unwrap();
     fs::write(&ticket, dead).unwrap();
 
     // Closing a file that was opened for reading wakes no waiter.
@@ -38,7 +38,7 @@ async fn w1_a_waiter_behind_another_gets_its_turn_without_an_event() {
 
     clock::sleep(&BootClock, Duration::from_millis(100)).await;
     drop(looked_at);
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     within(turn).await.unwrap().unwrap();
 }
 
@@ -91,7 +91,7 @@ async fn c2_a_range_file_that_stays_locked_is_named() {
     assert!(error.to_string().contains("find the process that has the file open"), "{error}");
     assert!(BootClock.now().since(before) > Duration::from_secs(1), "others have it for an fsync");
     // A lock that already has a range does not need the range file.
-    store.release(&held.holding).await.unwrap();
+    _ = store.release(&held.holding).await.unwrap();
     fence(&store, "x").await;
 }
 
@@ -146,6 +146,6 @@ async fn o2_a_waiter_whose_ticket_was_removed_leaves_the_next_one_with_its_numbe
     let first = queued(&store, "x").await;
     fs::remove_dir_all(scene.file("x.queue")).unwrap();
     queued(&store, "x").await;
-    store.release(&first.holding).await.unwrap();
+    _ = store.release(&first.holding).await.unwrap();
     assert_eq!(store.inspect(None).await.unwrap()[0].waiters.len(), 1);
 }

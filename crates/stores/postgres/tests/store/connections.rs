@@ -91,13 +91,13 @@ async fn w2_messages_are_sent_only_when_somebody_waits() {
     for other in ["y", "z"].map(|other| claim(other, TTL)) {
         for store in [&a, &b] {
             granted(store, &other).await;
-            store.release(&other.holding).await.unwrap();
+            _ = store.release(&other.holding).await.unwrap();
         }
     }
 
     let change = Change::write(name("cell"), Expected::Absent, *b"1").unwrap();
     b.cells().unwrap().change(&change).await.unwrap();
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     let first = within(SOON, "the message of the hand-over", messages.recv()).await.unwrap();
     assert_eq!(first, hand_over_message(&waiter), "the first message of all");
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();

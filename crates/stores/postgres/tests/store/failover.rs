@@ -51,7 +51,7 @@ async fn f1_fences_rise_over_a_failover_that_lost_grants() {
     let take = async |lock: &str| {
         let holder = claim(lock, TTL);
         let number = fence(&granted(&store, &holder).await);
-        store.release(&holder.holding).await.unwrap();
+        _ = store.release(&holder.holding).await.unwrap();
         number
     };
 
@@ -148,11 +148,11 @@ async fn holders_and_waiters_outlive_a_synchronous_failover() {
     standby.wait_for(
         "SELECT count(*) = 2 FROM fencepost.claims JOIN pg_locks ON objid::bigint = client AND classid = 'fencepost.locks'::regclass",
     );
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     let grant = within(SOON, "the first waiter's turn", first_turn).await.unwrap().unwrap();
     assert!(fence(&grant) > fence(&before));
     assert!(!second_turn.is_finished());
-    b.release(&first.holding).await.unwrap();
+    _ = b.release(&first.holding).await.unwrap();
     within(SOON, "the second waiter's turn", second_turn).await.unwrap().unwrap();
 }
 
@@ -169,7 +169,7 @@ async fn t1_a_commit_that_its_standby_did_not_confirm_is_no_grant() {
     for store in &stores {
         let warm_up = claim("warm-up", TTL);
         granted(store, &warm_up).await;
-        store.release(&warm_up.holding).await.unwrap();
+        _ = store.release(&warm_up.holding).await.unwrap();
     }
 
     make_synchronous(&primary);

@@ -108,10 +108,10 @@ async fn c4_a_full_lock_table_is_unavailable_and_changes_nothing() {
     // The server's process releases the advisory locks when it exits, which is after its last reply.
     let room = "DO $$ BEGIN PERFORM pg_advisory_xact_lock(i) FROM generate_series(-100, -1) AS i; END $$";
     eventually(SOON, "there is room again", async || server.try_sql("postgres", room).is_ok()).await;
-    a.release(&late.holding).await.unwrap(); // an earlier try may have got its place, and could not release it
+    _ = a.release(&late.holding).await.unwrap(); // an earlier try may have got its place, and could not release it
     assert_eq!(server.value("postgres", "SELECT string_agg(fence || ' ' || waiters, ',') FROM fencepost.locks"), "1 1");
     server.sql("postgres", "UPDATE fencepost.claims SET missing = NULL, client = (SELECT client FROM kept)");
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     within(SOON, "it goes on", b.turn(&waiter)).await.unwrap();
 }
 
@@ -149,7 +149,7 @@ async fn carried_out_unanswered(server: &PostgresServer, mode: &str, operation: 
     granted(&store, &warm_up).await;
     renewed(&store, &warm_up).await.unwrap();
     store.force(warm_up.name(), None).await.unwrap();
-    store.release(&warm_up.holding).await.unwrap();
+    _ = store.release(&warm_up.holding).await.unwrap();
     if operation != Operation::Claim {
         granted(&store, &wanted).await;
     }
@@ -203,7 +203,7 @@ async fn w1_a_reader_that_has_missed_its_offer_is_not_taken_for_a_waiter() {
     let writer = super::take(&a, "x", TTL).await;
     let reader = super::claim_as("x", TTL, Mode::Shared);
     queued(&b, &reader).await;
-    a.release(&writer.holding).await.unwrap();
+    _ = a.release(&writer.holding).await.unwrap();
     let look = format!("fencepost.look('fencepost', ARRAY['x'], ARRAY[decode('{}', 'hex')])", reader.owner());
     server.wait_for(&format!("SELECT became = 'gone' FROM {look}"));
 }

@@ -94,7 +94,7 @@ async fn a_semaphore_of_many_permits_costs_no_more_than_one_of_few() {
     assert_eq!((&*grant.slots, grant.fence.unwrap().get()), (&[0][..], 1));
     let more = granted(&store, &permit(largest)).await;
     assert_eq!((&*more.slots, more.fence.unwrap().get()), (&[1][..], 2));
-    store.release(&first.holding).await.unwrap();
+    _ = store.release(&first.holding).await.unwrap();
     assert_eq!(*granted(&store, &permit(largest)).await.slots, [0], "the lowest that is free");
     let too_many = store.claim(&permit(largest + 1), Patience::Once).await.unwrap_err();
     assert_eq!(too_many.kind(), ErrorKind::InvalidInput, "{too_many}");

@@ -90,7 +90,7 @@ async fn tables_of_version_1_are_brought_to_this_one() {
     let writer = claim("r", TTL);
     granted(&store, &reader).await;
     super::queued(&store, &writer).await;
-    store.release(&reader.holding).await.unwrap();
+    _ = store.release(&reader.holding).await.unwrap();
     for owner in ["b", "c"] {
         server.sql("postgres", &format!("SELECT fencepost.release('fencepost', 'r', '{}')", owner.repeat(20)));
     }
@@ -129,7 +129,7 @@ async fn the_documented_permissions_are_enough_and_missing_ones_are_named() {
     granted(&app, &holder).await;
     super::queued(&app, &waiter).await;
     assert!(super::renewed(&app, &holder).await.is_ok());
-    app.release(&holder.holding).await.unwrap();
+    _ = app.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", app.turn(&waiter)).await.unwrap();
     let session = open(&format!("{}?mode=session", of("app"))).await.unwrap();
     granted(&session, &super::claim_all(&["new", "newer"], TTL, Mode::Exclusive)).await;
@@ -374,7 +374,7 @@ async fn c3_the_longest_names_work_and_longer_ones_are_refused_at_the_edge() {
     granted(&store, &holder).await;
     super::queued(&store, &claim(&longest, TTL)).await;
     assert_eq!(store.inspect(Some(&super::name(&longest))).await.unwrap()[0].waiters.len(), 1);
-    store.release(&holder.holding).await.unwrap();
+    _ = store.release(&holder.holding).await.unwrap();
     for error in [LockName::new(&longer).unwrap_err(), Namespace::new(&longer).unwrap_err()] {
         assert_eq!((error.kind(), error.applied()), (ErrorKind::InvalidInput, Applied::No));
         let message = error.to_string();
@@ -414,7 +414,7 @@ async fn no_free_connection_is_unavailable() {
         let waiter = waiter.clone();
         async move { store.turn(&waiter).await }
     });
-    stores[0].release(&holder.holding).await.unwrap();
+    _ = stores[0].release(&holder.holding).await.unwrap();
     within(SOON * 2, "its turn comes", turn).await.unwrap().unwrap();
 }
 

@@ -137,7 +137,7 @@ async fn use_everything(server: &PostgresServer, pooler: &PgBouncer, database: &
 
         let left = shown[0].holders[0].expires_in;
         assert!(left.is_some_and(|left| left > TTL - SOON && left <= TTL), "{shown:?}");
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
         within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
         b.downgrade(&waiter).await.unwrap();
         b.force(waiter.name(), None).await.unwrap();
@@ -151,15 +151,15 @@ async fn use_everything(server: &PostgresServer, pooler: &PgBouncer, database: &
         let permits = claim_as(&named("p"), TTL, Mode::Permits { count: 2, of: 3 });
         granted(&a, &permits).await;
         a.resize(&name(&named("p")), 4).await.unwrap();
-        a.release(&permits.holding).await.unwrap();
+        _ = a.release(&permits.holding).await.unwrap();
         let several = claim_all(&[&named("s"), &named("t")], TTL, Mode::Exclusive);
         granted(&a, &several).await;
 
         let next = claim_all(&[&named("r"), &named("s")], TTL, Mode::Exclusive);
         queued(&b, &next).await;
-        a.release(&several.holding).await.unwrap();
+        _ = a.release(&several.holding).await.unwrap();
         within(SOON, "the turn", b.turn(&next)).await.unwrap();
-        b.release(&next.holding).await.unwrap();
+        _ = b.release(&next.holding).await.unwrap();
         let change = Change::write(name(&named("c")), Expected::Absent, *b"1").unwrap().expiring(holder.ttl);
         let changed = a.cells().unwrap().change(&change).await.unwrap();
         assert!(matches!(changed, Changed::Done(_)), "{changed:?}");

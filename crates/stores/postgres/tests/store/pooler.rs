@@ -38,10 +38,10 @@ async fn leases_work_behind_a_pooler_and_waiters_poll() {
             renewed(&a, &holder).await.unwrap();
         }
 
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
         let grant = within(SOON, "the turn of the client that polls", b.turn(&first)).await.unwrap();
         assert!(grant.fence > before);
-        b.release(&first.holding).await.unwrap();
+        _ = b.release(&first.holding).await.unwrap();
         within(SOON, "the turn of the client that listens", direct.turn(&second)).await.unwrap();
         let left = "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND mode = 'ExclusiveLock'";
         let only_direct = "only the direct client holds an advisory lock, and no connection of the pooler";
@@ -98,7 +98,7 @@ async fn a_roles_time_limits_count_behind_a_pooler_and_are_reported() {
     let holder = claim("x", TTL);
     let direct = client(&server).await;
     granted(&direct, &holder).await;
-    direct.release(&holder.holding).await.unwrap();
+    _ = direct.release(&holder.holding).await.unwrap();
 
     for (setting, message) in
         [("statement_timeout = '300ms'", "time limit"), ("lock_timeout = '300ms'", "locked the lock's row")]
@@ -217,6 +217,6 @@ async fn a_pooler_that_calls_our_settings_unsupported_is_one_too() {
     let waiter = claim("x", TTL);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
 }

@@ -217,7 +217,7 @@ async fn f1_fences_by_the_clock_rise_over_a_restored_data_directory() {
         let claim = claim("x", TTL);
         if let Ok(Claimed::Granted(grant)) = plain.claim(&claim, Patience::Once).await {
             next = grant.fence.unwrap().get();
-            plain.release(&claim.holding).await.unwrap();
+            _ = plain.release(&claim.holding).await.unwrap();
         }
         next > 0
     })

@@ -46,7 +46,7 @@ async fn each_operation_writes_little() {
         let cycle = async |locks: &[&str]| {
             let taken = claim_all(locks, TTL, Mode::Exclusive);
             granted(&store, &taken).await;
-            store.release(&taken.holding).await.unwrap();
+            _ = store.release(&taken.holding).await.unwrap();
         };
         cycle(&["a", "b", "c"]).await;
         server.sql("postgres", "CHECKPOINT");
@@ -98,7 +98,7 @@ async fn f1_a_fence_is_drawn_after_the_wait_for_the_row() {
     let store = client(&server).await;
     let earlier = claim("x", TTL);
     granted(&store, &earlier).await;
-    store.release(&earlier.holding).await.unwrap();
+    _ = store.release(&earlier.holding).await.unwrap();
     let others = "BEGIN; UPDATE fencepost.locks SET fence = fence + 100 WHERE name = 'x'; SELECT pg_sleep(0.8); COMMIT";
     let administrator = server.administrator();
     let granting = std::thread::spawn(move || drop(administrator.sql("postgres", others)));
@@ -119,9 +119,9 @@ async fn f4_a_release_leaves_the_row_with_its_fence() {
     let waiter = claim("x", TTL);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.unwrap(); // handed on
+    _ = a.release(&holder.holding).await.unwrap(); // handed on
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
-    b.release(&waiter.holding).await.unwrap(); // nobody waits
+    _ = b.release(&waiter.holding).await.unwrap(); // nobody waits
     let kept = "SELECT string_agg(name || fence, ' ') || ', floor ' || (SELECT floor FROM fencepost.state) FROM fencepost.locks";
     assert_eq!(server.value("postgres", kept), "x2, floor 0");
 }
@@ -175,7 +175,7 @@ async fn c2_a_row_that_stays_locked_is_unavailable_and_not_busy() {
     let store = client(&server).await; // it waits for a row for 2.25 s, and for an answer for 3 s
     let holder = claim("x", TTL);
     granted(&store, &holder).await;
-    store.release(&holder.holding).await.unwrap();
+    _ = store.release(&holder.holding).await.unwrap();
     let holding = lock_row(&server, "x", 5.0);
     row_is_locked(&server).await;
     let error = store.claim(&claim("x", TTL), Patience::Once).await.unwrap_err();
@@ -262,7 +262,7 @@ async fn w3_a_waiter_that_does_not_listen_yet_keeps_its_turn() {
     let release = async {
         queued(&b, &first).await;
         queued(&c, &second).await;
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
     };
     release.await;
 
@@ -273,7 +273,7 @@ async fn w3_a_waiter_that_does_not_listen_yet_keeps_its_turn() {
     });
     within(SOON, "first come, first served", b.turn(&first)).await.unwrap();
     assert!(!second_turn.is_finished(), "the second came first");
-    b.release(&first.holding).await.unwrap();
+    _ = b.release(&first.holding).await.unwrap();
     within(SOON, "then the second", second_turn).await.unwrap().unwrap();
 }
 
@@ -323,7 +323,7 @@ async fn f4_a_forgotten_names_fence_goes_on() {
         assert!(fence > last, "{fence} after {last}");
         last = fence;
         assert_eq!(super::pruned(&store, ms(0)).await, 0, "it is held");
-        store.release(&holder.holding).await.unwrap();
+        _ = store.release(&holder.holding).await.unwrap();
         assert_eq!(super::pruned(&store, ms(0)).await, 1);
     }
     let refused = server.try_sql("postgres", "TRUNCATE fencepost.locks").unwrap_err();
@@ -422,9 +422,9 @@ async fn a_roles_time_limits_end_no_statement_of_ours() {
 
         let shown = a.inspect(Some(&name("이름"))).await.unwrap();
         assert!(shown[0].holders[0].expires_in.is_none_or(|left| left > TTL - SOON));
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
         within(SOON, "the turn comes", b.turn(&waiter)).await.unwrap();
-        b.release(&waiter.holding).await.unwrap();
+        _ = b.release(&waiter.holding).await.unwrap();
     }
 
     let kept = "SELECT count(*) FROM pg_db_role_setting, unnest(setconfig) AS s WHERE s LIKE 'statement_timeout=1ms'";

@@ -96,7 +96,7 @@ async fn nothing_is_held_back_while_a_session_holds() {
     let built =
         tokio::task::spawn_blocking(move || administrator.sql("postgres", "CREATE INDEX CONCURRENTLY i ON data (id)"));
     within(SOON, "the index is built while a waiter waits", built).await.unwrap();
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", turn).await.unwrap().unwrap();
 }
 
@@ -254,7 +254,7 @@ async fn l4_a_failed_check_ends_no_session() {
     server.sql("postgres", "BEGIN; LOCK TABLE fencepost.claims; SELECT pg_sleep(3.5); COMMIT");
     assert!(reports.try_recv().is_err(), "nothing was lost");
     super::renewed_again(&a, &mine, SOON).await;
-    b.release(&others.holding).await.unwrap();
+    _ = b.release(&others.holding).await.unwrap();
     within(SOON, "and the turn comes", a.turn(&wanted)).await.unwrap();
 }
 

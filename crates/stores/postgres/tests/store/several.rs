@@ -94,7 +94,7 @@ async fn a_busy_try_writes_nothing() {
     let b = client(&server).await;
     let all = several(&["a", "b", "c"]);
     granted(&a, &all).await;
-    a.release(&all.holding).await.unwrap();
+    _ = a.release(&all.holding).await.unwrap();
     granted(&b, &claim("c", TTL)).await;
 
     let try_once = async || {

@@ -105,7 +105,7 @@ async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
     for _ in 0..2 {
         let holder = claim("orders/1", TTL);
         fences.push(i64::try_from(granted(&store, &holder).await.fence.unwrap().get()).unwrap());
-        store.release(&holder.holding).await.unwrap();
+        _ = store.release(&holder.holding).await.unwrap();
     }
 
     let mut connection = connected(&server).await;

@@ -169,7 +169,7 @@ async fn c1_a_claim_that_arrives_after_its_release_leaves_nothing() {
     let (store, network) = client_with_network(&servers, "clock").await;
     let first = claim("first", LONG);
     let held = claim("x", LONG);
-    store.release(&first.holding).await.unwrap();
+    _ = store.release(&first.holding).await.unwrap();
     eventually(SOON, "it knows the script of a release", || servers[2].calls("eval") == 1).await;
     network.set(Condition::SlowReplies(ms(200)));
     assert!(is_granted(&store.claim(&held, Patience::Once).await));

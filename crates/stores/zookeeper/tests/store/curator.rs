@@ -165,7 +165,7 @@ async fn nobody_is_inside_with_the_other() {
                 enter(&inside);
                 tokio::time::sleep(ms(1)).await;
                 std::fs::remove_file(&inside).unwrap();
-                store.release(&claim.holding).await.unwrap();
+                _ = store.release(&claim.holding).await.unwrap();
             }
         });
     }
@@ -200,6 +200,6 @@ async fn a_guarded_write_takes_effect_only_while_the_lock_is_held() {
     lease = locks.lock("x").ttl(LONG).attempt().await.unwrap().acquired().unwrap();
     assert_eq!(kazoo.ask(&format!("write {node} 3")), "False", "a guard is of one grant");
     assert_eq!(place.admin.read(&format!("{}/stock", place.chroot)).unwrap().0, b"17");
-    lease.release().await.unwrap();
+    _ = lease.release().await.unwrap();
     assert!(lease.guard::<ZooKeeperGuard>().is_none());
 }

@@ -144,7 +144,7 @@ async fn without_a_quorum_nothing_moves() {
     }
     assert!(ensemble.serves_within(SOON * 4).await);
     renewed_again(&store, &holder, SOON * 2).await;
-    store.release(&holder.holding).await.unwrap();
+    _ = store.release(&holder.holding).await.unwrap();
 
     let next = within(SOON * 2, "the turn comes", async {
         loop {

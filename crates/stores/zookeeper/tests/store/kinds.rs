@@ -78,7 +78,7 @@ async fn f3_a_reader_carries_the_last_writers_fence_whatever_became_of_that_one(
     let busy = writer();
     let held = granted(&a, &holder).await.fence;
     assert_matches!(b.claim(&busy, Patience::Once).await, Ok(Claimed::Busy(_)));
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     assert_eq!(passed(&b, &reader()).await, held, "and not of one that never held");
 }
 
@@ -99,9 +99,9 @@ async fn f3_a_reader_that_waited_has_seen_the_writers_fence() {
 
     let turns = async { tokio::join!(a.turn(&waiting[0]), b.turn(&waiting[1])) };
     let second = async {
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
         let fence = b.turn(&next).await.unwrap().fence;
-        b.release(&next.holding).await.unwrap();
+        _ = b.release(&next.holding).await.unwrap();
         fence
     };
 
@@ -126,7 +126,7 @@ async fn w3_a_writer_waits_for_every_reader_before_it() {
     queued(&b, &first).await;
     queued(&a, &second).await;
     queued(&a, &behind).await;
-    b.release(&before.holding).await.unwrap();
+    _ = b.release(&before.holding).await.unwrap();
 
     for (store, reader) in [(&b, &first), (&a, &second)] {
         within(SOON, "both come in", store.turn(reader)).await.unwrap();
@@ -135,7 +135,7 @@ async fn w3_a_writer_waits_for_every_reader_before_it() {
     let turn = a.turn(&behind);
     tokio::pin!(turn);
     let too_early = async {
-        a.release(&second.holding).await.unwrap();
+        _ = a.release(&second.holding).await.unwrap();
         tokio::time::sleep(ms(200)).await;
     };
 
@@ -144,7 +144,7 @@ async fn w3_a_writer_waits_for_every_reader_before_it() {
         granted = &mut turn => panic!("the first reader still reads: {granted:?}"),
         () = too_early => {}
     }
-    b.release(&first.holding).await.unwrap();
+    _ = b.release(&first.holding).await.unwrap();
     within(SOON, "all of them are gone", turn).await.unwrap();
 }
 
@@ -239,9 +239,9 @@ async fn a_permit_whose_node_in_the_queue_is_gone_comes_back() {
 
         let waiter = permits(2, 2);
         queued(&b, &waiter).await;
-        a.release(&holder.holding).await.unwrap();
+        _ = a.release(&holder.holding).await.unwrap();
         within(SOON, "they come back", b.turn(&waiter)).await.unwrap();
-        b.release(&waiter.holding).await.unwrap();
+        _ = b.release(&waiter.holding).await.unwrap();
     }
 }
 
@@ -282,7 +282,7 @@ async fn w2_a_permit_that_comes_back_wakes_one() {
 
     settled(&server).await;
     let handed = async {
-        store.release(&holders[0].holding).await.unwrap();
+        _ = store.release(&holders[0].holding).await.unwrap();
         within(SOON, "one comes in", turns.join_next()).await.unwrap().unwrap().unwrap();
         tokio::time::sleep(ms(100)).await;
     };
@@ -301,7 +301,7 @@ async fn the_limit_of_former_users_never_comes_back() {
     let former = permits(1, 5);
     granted(&stores[0], &former).await;
     assert_eq!(stores[0].resize(&name("x"), 2).await.unwrap(), Some(5));
-    stores[0].release(&former.holding).await.unwrap();
+    _ = stores[0].release(&former.holding).await.unwrap();
     let use_it = async |store: &Arc<dyn Store>| {
         for _ in 0..150 {
             passed(store, &permits(1, 5)).await;
@@ -345,7 +345,7 @@ async fn w2_a_reader_does_not_sleep_behind_a_writer_that_reads() {
     granted(&a, &first).await;
     queued(&b, &second).await;
     queued(&a, &behind).await;
-    a.release(&first.holding).await.unwrap();
+    _ = a.release(&first.holding).await.unwrap();
     let fence = within(SOON, "its turn", b.turn(&second)).await.unwrap().fence;
     assert_matches!(b.downgrade(&second).await, Ok(Renewal::Renewed { .. }));
     let reading = within(SOON, "both read", a.turn(&behind)).await.unwrap();
@@ -366,7 +366,7 @@ async fn c2_the_limit_of_a_busy_semaphore_can_be_changed() {
         loop {
             let claim = permits(1, 5);
             if store.claim(&claim, Patience::Once).await.is_ok() {
-                store.release(&claim.holding).await.unwrap();
+                _ = store.release(&claim.holding).await.unwrap();
             }
         }
     };

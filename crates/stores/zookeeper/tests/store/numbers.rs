@@ -87,6 +87,6 @@ async fn w3_the_order_outlives_31_bits_of_numbers() {
             let early = tokio::time::timeout(ms(20), store.turn(later)).await;
             assert!(early.is_err(), "number {place} holds: {early:?}");
         }
-        store.release(&turn.holding).await.unwrap();
+        _ = store.release(&turn.holding).await.unwrap();
     }
 }

@@ -109,7 +109,7 @@ async fn a_waiter_whose_own_node_is_gone_does_not_believe_in_its_turn() {
     queued(&b, &waiter).await;
     let own = place.nodes("x").into_iter().find(|node| *node != held).unwrap();
     place.admin.delete_all(&format!("{}/{own}", place.lock("x")));
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     let error = within(SOON, "it is notified", b.turn(&waiter)).await.expect_err("it stands nowhere");
     assert_eq!(error.kind(), ErrorKind::Unavailable, "a repeated claim helps: {error}");
     assert_matches!(b.claim(&waiter, Patience::Queue).await.unwrap(), Claimed::Granted(_));
@@ -126,7 +126,7 @@ async fn a_container_that_vanishes_is_made_anew() {
         let grant = granted(&store, &claim).await;
         assert!(grant.fence > last, "its counter starts again, the fence does not");
         last = grant.fence;
-        store.release(&claim.holding).await.unwrap();
+        _ = store.release(&claim.holding).await.unwrap();
         place.admin.delete_all(&format!("{}/tests", place.chroot));
     }
     let lock = place.lock("x");
@@ -201,7 +201,7 @@ async fn a_waiter_that_leaves_wakes_only_the_one_behind_it() {
     tokio::time::sleep(ms(200)).await;
     let before = received(&server).await;
     turns.remove(10).abort();
-    store.release(&waiters[10].holding).await.unwrap();
+    _ = store.release(&waiters[10].holding).await.unwrap();
     tokio::time::sleep(ms(100)).await;
     let asked = received(&server).await - before;
     assert!(asked <= 12.0, "a release, a look of the one behind and a new watch, heartbeats: {asked}");

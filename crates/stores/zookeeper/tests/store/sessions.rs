@@ -138,7 +138,7 @@ async fn t1_the_deadline_comes_before_the_lock_passes_on() {
             BootClock.now()
         };
         let (renewal, passed_on) = tokio::join!(silencing, waiting);
-        other.release(&waiter.holding).await.unwrap();
+        _ = other.release(&waiter.holding).await.unwrap();
 
         // The lease is lost if the machine stood still for longer than the session lasts.
         let Some((counted_from, ttl)) = renewal else { continue };
@@ -181,7 +181,7 @@ async fn one_session_for_each_ttl_and_none_after_the_close() {
     futures_util::future::join_all(claims.iter().map(|claim| granted(&store, claim))).await;
     assert_eq!(connections(), 2, "single flight");
     for claim in &claims {
-        store.release(&claim.holding).await.unwrap();
+        _ = store.release(&claim.holding).await.unwrap();
     }
     store.close().await;
     eventually(SOON, "closing ends them in the ensemble", async || connections() == 0).await;
@@ -246,7 +246,7 @@ async fn c2_the_outcome_of_a_request_on_a_broken_connection_stays_unknown() {
     // The session and the container exist before the network fails.
     let before = claim("x", ttl);
     granted(&store, &before).await;
-    store.release(&before.holding).await.unwrap();
+    _ = store.release(&before.holding).await.unwrap();
     network.set(Condition::LostReplies);
     let lost = claim("x", ttl);
     let (answer, ()) = tokio::join!(store.claim(&lost, Patience::Once), async {

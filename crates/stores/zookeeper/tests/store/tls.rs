@@ -45,7 +45,7 @@ async fn tls_with_a_private_ca_and_a_client_certificate() {
     let waiter = claim("x", LONG);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
 
     open(&full.replace("ca.pem", "server.pem")).await.expect("a pinned certificate");

@@ -29,7 +29,7 @@ async fn a_server_with_the_highest_number() {
     let waiter = claim("x", LONG);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.unwrap();
+    _ = a.release(&holder.holding).await.unwrap();
     within(SOON, "the turn", b.turn(&waiter)).await.unwrap();
 }
 

@@ -93,16 +93,16 @@ pub async fn c1_a_dropped_claim_poisons_nothing(site: &dyn Site) -> Verdict {
         };
         // A claim that sleeps in the queue takes no further step.
         let _ = tokio::time::timeout(ms(100), drop_after_steps(wait, steps)).await;
-        store.release(&dropped.holding).await.expect("the next call is answered");
+        _ = store.release(&dropped.holding).await.expect("the next call is answered");
         let other = claim(&format!("other/{steps}"), LONG);
         granted(&store, &other).await;
-        store.release(&other.holding).await.expect("the next call is answered");
+        _ = store.release(&other.holding).await.expect("the next call is answered");
     }
 
     // A request that was under way when its future was dropped may have been applied after the release.
     let waiter = claim("x", LONG);
     queued(&store, &waiter).await;
-    store.release(&holder.holding).await.expect("a release");
+    _ = store.release(&holder.holding).await.expect("a release");
     within(SOON + SOON, "dead claims are passed over", store.turn(&waiter)).await.expect("a grant");
     Ok(())
 }

@@ -42,7 +42,7 @@ pub async fn everybody_hears_who_leads(site: &dyn Site) -> Verdict {
     leadership.proclaim("two").await.expect("told");
     let told = heard(&mut watching, "the leader says something else").await.expect("a leader");
     assert_eq!((told.word.as_str(), told.term), ("two", leader.term));
-    leadership.resign().await.expect("resigned");
+    _ = leadership.resign().await.expect("resigned");
     assert_eq!(heard(&mut watching, "nobody leads").await, None);
     let _next = lead(&there, "three", LONG).await;
     assert!(heard(&mut watching, "the next one").await.is_some_and(|next| next.word == "three"));
@@ -54,7 +54,7 @@ pub async fn a_resigned_leadership_passes_at_once(site: &dyn Site) -> Verdict {
     let first = lead(&here, "one", LONG).await;
     let waiting = tokio::spawn(there.campaign("two").ttl(LONG).attempt());
     eventually(SOON, "the second one waits", async || waiters(b.store(), "e").await == 1).await;
-    first.resign().await.expect("resigned");
+    _ = first.resign().await.expect("resigned");
     let second = within(SOON, "without waiting for a TTL", waiting).await.expect("no panic").expect("an answer");
     assert_matches!(second, Acquired(_));
     drop(second);
@@ -142,14 +142,14 @@ pub async fn the_highest_priority_that_waits_leads_next(site: &dyn Site) -> Verd
         eventually(SOON, "it waits", async || waiters(b.store(), "e").await == count).await;
     }
 
-    first.resign().await.expect("resigned");
+    _ = first.resign().await.expect("resigned");
     candidates.sort_by_key(|(priority, _)| -priority);
     for (priority, candidate) in candidates {
         let attempt = within(SOON * 2, "its turn comes", candidate).await.expect("no panic").expect("an answer");
         let leadership = attempt.acquired().expect("without a limit it waits");
         let leader = heard(&mut here.observe(), "it leads").await.expect("a leader");
         assert_eq!(leader.word, priority.to_string());
-        leadership.resign().await.expect("resigned");
+        _ = leadership.resign().await.expect("resigned");
     }
     Ok(())
 }
@@ -162,7 +162,7 @@ pub async fn f1_terms_rise(site: &dyn Site) -> Verdict {
         let leader = heard(&mut election.observe(), "it leads").await.expect("a leader");
         assert!(leader.term > last, "{} after {last} in round {round}", leader.term);
         last = leader.term;
-        leadership.resign().await.expect("resigned");
+        _ = leadership.resign().await.expect("resigned");
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub async fn f1_fences_rise_and_stay_for_the_lease(site: &dyn Site) -> Verdict {
             let states = b.store().inspect(Some(lease.name())).await.expect("the listing");
             assert_eq!(states[0].holders[0].fence, Some(lease.fence()), "the same after a renewal");
         }
-        lease.release().await.expect("an answer");
+        _ = lease.release().await.expect("an answer");
     }
     Ok(())
 }
@@ -124,7 +124,7 @@ pub async fn f1_no_update_is_lost_when_the_resource_checks(site: &dyn Site) -> V
     let value = ledger.advance(next.fence()).expect("a newer fence");
     ledger.write(next.fence(), value + 1).expect("the newest fence");
     ledger.write(stale.fence(), read + 1).expect_err("a stale holder's write must be refused");
-    next.release().await.expect("an answer");
+    _ = next.release().await.expect("an answer");
     drop(stale);
 
     let mut workers = JoinSet::new();
@@ -168,12 +168,12 @@ pub async fn f2_the_fence_comes_with_the_grant(site: &dyn Site) -> Verdict {
     let shown = a.inspect(Some(&name("x"))).await.expect("the listing")[0].holders[0].fence;
     assert_eq!(shown, Some(first), "a claim in the queue does not change the holder's fence");
 
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     let second = fence_of(&within(SOON, "the turn comes", b.turn(&waiter)).await.expect("a grant"));
     let shown = a.inspect(Some(&name("x"))).await.expect("the listing")[0].holders[0].fence;
     assert_eq!(shown, Some(second), "what the holder was told is what the store recorded");
     assert!(second > first);
-    b.release(&waiter.holding).await.expect("a release");
+    _ = b.release(&waiter.holding).await.expect("a release");
     assert!(fence_of(&granted(&a, &third).await) > second);
     Ok(())
 }
@@ -189,7 +189,7 @@ pub async fn f3_readers_never_advance_a_fence(site: &dyn Site) -> Verdict {
     for _ in 0..2 {
         let writer = claim("x", LONG);
         written.push(fence_of(&granted(&store, &writer).await).get());
-        store.release(&writer.holding).await.expect("a release");
+        _ = store.release(&writer.holding).await.expect("a release");
     }
 
     // Fences that count one lock's writers, or numbers of the store's whole history.
@@ -198,7 +198,7 @@ pub async fn f3_readers_never_advance_a_fence(site: &dyn Site) -> Verdict {
     for _ in 0..3 {
         let reader = claim_as("x", LONG, Mode::Shared);
         read.push(fence_of(&granted(&store, &reader).await).get());
-        store.release(&reader.holding).await.expect("a release");
+        _ = store.release(&reader.holding).await.expect("a release");
     }
 
     let next = fence_of(&granted(&store, &claim("x", LONG)).await).get();
@@ -219,7 +219,7 @@ pub async fn f1_raised_fences_hold_for_all_locks_and_clients(site: &dyn Site) ->
     let take = async |store: &Arc<dyn Store>, name: &str| {
         let claim = claim(name, LONG);
         let fence = fence_of(&granted(store, &claim).await).get();
-        store.release(&claim.holding).await.expect("a release");
+        _ = store.release(&claim.holding).await.expect("a release");
         fence
     };
 
@@ -244,7 +244,7 @@ pub async fn f1_raised_fences_hold_for_all_locks_and_clients(site: &dyn Site) ->
     }
     assert_eq!(fence_of(&granted(&before, &held).await), its_fence, "a lease keeps its fence");
 
-    before.release(&held.holding).await.expect("a release");
+    _ = before.release(&held.holding).await.expect("a release");
     assert!(take(&before, "held").await > 1 << 62, "the next grant of a lock that was held meanwhile");
     Ok(())
 }
@@ -263,7 +263,7 @@ pub async fn f1_successive_fences_differ_as_doubles(site: &dyn Site) -> Verdict 
         for _ in 0..35 {
             let claim = claim("x", LONG);
             let fence = fence_of(&granted(&store, &claim).await).get();
-            store.release(&claim.holding).await.expect("a release");
+            _ = store.release(&claim.holding).await.expect("a release");
             assert!(fence as f64 > last as f64, "{fence} after {last}");
             last = fence;
         }

@@ -214,7 +214,7 @@ impl Game {
                         [Came::Refused(kind), Came::Queued].contains(&ours),
                         "{actor} wants too many: {ours:?}, {context}"
                     );
-                    self.client(actor).release(&claim.holding).await.expect("a release");
+                    _ = self.client(actor).release(&claim.holding).await.expect("a release");
                     self.actors[actor] = Actor::Idle;
                 }
                 models => others.push((actor, claim, models)),

@@ -86,7 +86,7 @@ pub async fn o2_a_renewal_never_creates(site: &dyn Site) -> Verdict {
     let store = store(site).await;
     let released = claim("x", LONG);
     granted(&store, &released).await;
-    store.release(&released.holding).await.expect("a release");
+    _ = store.release(&released.holding).await.expect("a release");
     let never_held = claim("y", LONG);
     for claim in [released, never_held] {
         let answer = renewed(&store, &claim).await.expect("an answer");
@@ -221,7 +221,7 @@ pub async fn o3_a_release_whose_reply_is_lost_reports_no_loss(site: &dyn Site) -
         let lose_reply = async {
             let mut next = acquired(other.lock(lock).ttl(LONG).wait(SOON * 2).attempt().await);
             if lock == "free" {
-                next.release().await.expect("an answer");
+                _ = next.release().await.expect("an answer");
             }
             network.set(Condition::Fair);
             network.break_connections();

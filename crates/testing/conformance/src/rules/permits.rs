@@ -66,7 +66,7 @@ pub async fn the_count_never_exceeds_the_limit(site: &dyn Site) -> Verdict {
                 }
                 leave(&slots, lease.slots());
                 inside.fetch_sub(count, Ordering::SeqCst);
-                lease.release().await.expect("a release");
+                _ = lease.release().await.expect("a release");
                 turns.fetch_add(1, Ordering::SeqCst);
             }
         });
@@ -110,8 +110,8 @@ pub async fn w1_a_dead_holders_permit_comes_back(site: &dyn Site) -> Verdict {
     let mut two = acquired(waited);
     let busy = semaphore.permits(1).wait(ms(0)).attempt().await.expect("an answer");
     assert_matches!(busy, Attempt::Busy(_), "and not more than there were");
-    one.release().await.expect("a release");
-    two.release().await.expect("a release");
+    _ = one.release().await.expect("a release");
+    _ = two.release().await.expect("a release");
     Ok(())
 }
 
@@ -128,16 +128,16 @@ pub async fn w3_one_that_waits_for_two_is_not_passed(site: &dyn Site) -> Verdict
     let one = permits(1, 3);
     queued(&b, &two).await;
     queued(&a, &one).await;
-    a.release(&holders[0].holding).await.expect("a release");
+    _ = a.release(&holders[0].holding).await.expect("a release");
     assert!(
         matches!(a.claim(&permits(1, 3), Patience::Once).await, Ok(Claimed::Busy(_))),
         "one is free, for the first"
     );
 
-    a.release(&holders[1].holding).await.expect("a release");
+    _ = a.release(&holders[1].holding).await.expect("a release");
     let grant = within(SOON, "two are free", b.turn(&two)).await.expect("a grant");
     assert_eq!(grant.slots.len(), 2);
-    a.release(&holders[2].holding).await.expect("a release");
+    _ = a.release(&holders[2].holding).await.expect("a release");
     within(SOON, "then the next", a.turn(&one)).await.expect("a grant");
     Ok(())
 }
@@ -182,7 +182,7 @@ pub async fn the_limit_is_changed_on_purpose_only(site: &dyn Site) -> Verdict {
         granted(&store, holder).await;
     }
     assert_eq!(store.resize(&name("s"), 1).await.expect("an answer"), Some(2));
-    store.release(&holders[0].holding).await.expect("a release");
+    _ = store.release(&holders[0].holding).await.expect("a release");
     assert_matches!(store.claim(&permits(1, 1), Patience::Once).await, Ok(Claimed::Busy(_)), "one of one is held");
     assert_eq!(store.resize(&name("s"), 3).await.expect("an answer"), Some(1));
     granted(&store, &permits(2, 3)).await;
@@ -206,12 +206,12 @@ pub async fn a_change_of_the_limit_reaches_those_who_wait(site: &dyn Site) -> Ve
 
     let refused = within(SOON * 2, "two are more than there are", too_many).await.expect("no panic");
     refused.expect_err("two of one are not to be had");
-    b.release(&all.holding).await.expect("a release");
+    _ = b.release(&all.holding).await.expect("a release");
     assert_eq!(a.resize(&name("s"), 3).await.expect("an answer"), Some(1));
     let grant = within(SOON, "one is free", next).await.expect("no panic").expect("a grant");
     assert_eq!(*grant.slots, [2]);
     // The new limit outlives the clients that were present at the change.
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     granted(&a, &permits(2, 3)).await;
     Ok(())
 }
@@ -225,7 +225,7 @@ pub async fn a_changed_limit_outlives_a_hand_over(site: &dyn Site) -> Verdict {
     granted(&a, &holder).await;
     let next = queue(&b, &permits(1, 2)).await;
     assert_eq!(a.resize(&name("s"), 1).await.expect("an answer"), Some(2));
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     within(SOON, "the permit is free", next).await.expect("no panic").expect("a grant");
     let refused = a.claim(&permits(1, 2), Patience::Once).await.expect_err("the limit is 1");
     assert_eq!(refused.kind(), ErrorKind::Mismatch, "{refused}");
@@ -244,7 +244,7 @@ pub async fn w3_a_waiter_that_claims_again_after_a_change_of_the_limit_keeps_its
     queued(&b, &waiter).await;
     a.resize(&name("s"), 1).await.expect("an answer");
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     assert_eq!(a.inspect(None).await.expect("the listing").len(), 1, "the waiter is listed before it takes its turn");
     within(SOON, "the permit is free", b.turn(&waiter)).await.expect("a grant");
     Ok(())
@@ -286,7 +286,7 @@ pub async fn f3_each_slots_fences_rise(site: &dyn Site) -> Verdict {
             let before = seen.insert(*slot, grant.fence);
             assert!(before.is_none_or(|before| before < grant.fence), "slot {slot}: {before:?}, {:?}", grant.fence);
         }
-        store.release(&claim.holding).await.expect("a release");
+        _ = store.release(&claim.holding).await.expect("a release");
     }
     assert_eq!(seen.len(), 3);
     Ok(())

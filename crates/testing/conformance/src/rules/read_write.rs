@@ -62,9 +62,9 @@ pub async fn w3_later_readers_do_not_pass_a_writer_that_waits(site: &dyn Site) -
     queued(&b, &writer).await;
     assert_matches!(a.claim(&reader(), Patience::Once).await, Ok(Claimed::Busy(_)), "the writer was there first");
     queued(&a, &late).await;
-    a.release(&first.holding).await.expect("a release");
+    _ = a.release(&first.holding).await.expect("a release");
     within(SOON, "the writer gets its turn", b.turn(&writer)).await.expect("a grant");
-    b.release(&writer.holding).await.expect("a release");
+    _ = b.release(&writer.holding).await.expect("a release");
     within(SOON, "the reader gets its turn", a.turn(&late)).await.expect("a grant");
     Ok(())
 }
@@ -82,13 +82,13 @@ pub async fn w2_all_readers_that_wait_next_come_in_together(site: &dyn Site) -> 
     }
 
     queued(&a, &last).await;
-    a.release(&writer.holding).await.expect("a release");
+    _ = a.release(&writer.holding).await.expect("a release");
     for reader in &readers {
         within(SOON, "a reader comes in beside the others", b.turn(reader)).await.expect("a grant");
     }
 
     for reader in &readers {
-        b.release(&reader.holding).await.expect("a release");
+        _ = b.release(&reader.holding).await.expect("a release");
     }
     within(SOON, "then the writer", a.turn(&last)).await.expect("a grant");
     Ok(())
@@ -143,7 +143,7 @@ pub async fn a_writer_becomes_a_reader_without_a_gap(site: &dyn Site) -> Verdict
     assert_matches!(b.claim(&claim("x", LONG), Patience::Once).await, Ok(Claimed::Busy(_)));
     assert_eq!(a.release(&writer.holding).await.expect("a release"), Release::Released);
 
-    b.release(&waiting.holding).await.expect("a release");
+    _ = b.release(&waiting.holding).await.expect("a release");
     within(SOON, "then the next writer", b.turn(&next)).await.expect("a grant");
     assert_matches!(a.downgrade(&writer).await, Ok(Renewal::Lost(LossReason::TakenOver | LossReason::Deleted)));
     Ok(())
@@ -172,7 +172,7 @@ pub async fn an_owner_that_reads_is_refused_as_writer(site: &dyn Site) -> Verdic
     assert_eq!(refused.kind(), ErrorKind::InvalidInput, "{refused}");
     let busy = other.write().wait(Duration::ZERO).attempt().await.expect("an answer");
     assert_matches!(busy, Attempt::Busy(_), "another owner is only busy");
-    reader.release().await.expect("a release");
+    _ = reader.release().await.expect("a release");
     let writer = acquired(owner.write().wait(SOON).attempt().await);
     let _reader = writer.downgrade().await.expect("a downgrade");
     let refused = owner.write().wait(SOON).attempt().await.expect_err("it reads again");
@@ -217,7 +217,7 @@ async fn write(locks: &Locks<Efficiency>, inside: &AtomicI64) {
     assert_eq!(inside.swap(WRITING, Ordering::SeqCst), 0, "a writer beside another holder");
     tokio::time::sleep(ms(1)).await;
     assert_eq!(inside.swap(0, Ordering::SeqCst), WRITING, "somebody came in beside a writer");
-    lease.release().await.expect("a release");
+    _ = lease.release().await.expect("a release");
 }
 
 async fn read(locks: &Locks<Efficiency>, inside: &AtomicI64) {
@@ -225,5 +225,5 @@ async fn read(locks: &Locks<Efficiency>, inside: &AtomicI64) {
     assert!(inside.fetch_add(1, Ordering::SeqCst) >= 0, "a reader beside a writer");
     tokio::time::sleep(ms(1)).await;
     inside.fetch_sub(1, Ordering::SeqCst);
-    lease.release().await.expect("a release");
+    _ = lease.release().await.expect("a release");
 }

@@ -53,7 +53,7 @@ pub async fn r1_futures_that_nobody_polls_cost_no_lease(site: &dyn Site) -> Verd
     }
 
     for (polls, held, waiter) in &mut waiting {
-        held.release().await.expect("a release");
+        _ = held.release().await.expect("a release");
         poll(waiter, *polls).await;
     }
     let mut claims: Vec<_> =

@@ -59,7 +59,7 @@ pub async fn a_timeout_names_the_lock_that_is_still_busy(site: &dyn Site) -> Ver
     let _second = take(&holder, "b", LONG).await;
     let waiting = tokio::spawn(other.several(["a", "b"]).ttl(LONG).wait(SOON).attempt());
     eventually(SOON, "the request waits", async || waiters(holder.store(), "a").await == 1).await;
-    first.release().await.expect("a release");
+    _ = first.release().await.expect("a release");
     let Ok(Attempt::Busy(busy)) = waiting.await.expect("no panic") else { panic!("b is held") };
     assert_eq!(busy.lock, Some(name("b")));
     Ok(())
@@ -106,7 +106,7 @@ pub async fn all_or_nothing(site: &dyn Site) -> Verdict {
         }
     }
 
-    other.release().await.expect("a release");
+    _ = other.release().await.expect("a release");
     let several = acquired(a.several(["c", "b", "a"]).ttl(LONG).wait(SOON).attempt().await);
     assert_eq!(several.names().map(|name| name.as_str()).collect::<Vec<_>>(), ["a", "b", "c"]);
 
@@ -126,7 +126,7 @@ pub async fn c1_a_cancelled_request_leaves_nothing(site: &dyn Site) -> Verdict {
         let request = a.several(["a", "b", "c"]).ttl(LONG).attempt();
         assert!(tokio::time::timeout(ms(delay), request).await.is_err(), "b is held");
     }
-    other.release().await.expect("a release");
+    _ = other.release().await.expect("a release");
     nothing_left(site, SOON).await;
     Ok(())
 }

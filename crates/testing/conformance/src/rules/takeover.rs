@@ -61,7 +61,7 @@ pub async fn o5_a_request_for_several_locks_releases_a_dead_holder_of_any(site: 
     let waiting = tokio::spawn(locks.several(["a", "b"]).ttl(LONG).attempt());
     eventually(SOON, "the request waits", async || waiters(locks.store(), "a").await == 1).await;
     holder.kill();
-    first.release().await.expect("a release");
+    _ = first.release().await.expect("a release");
     drop(acquired(within(SOON, "the request gets both", waiting).await.expect("no panic")));
     Ok(())
 }

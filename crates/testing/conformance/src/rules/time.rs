@@ -124,7 +124,7 @@ pub async fn t1_a_handed_over_grant_counts_from_its_confirmation(site: &dyn Site
     sleep(SHORT / 2).await;
 
     let before = now();
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     let grant = within(SOON, "the turn comes", b.turn(&waiter)).await.expect("a grant");
     let of_a_session = site.capabilities().freed_on_death == FreedOnDeath::AfterSession;
     assert!(grant.counted_from.moment() >= before || of_a_session);
@@ -260,7 +260,7 @@ pub async fn t3_a_ttl_is_neither_zero_nor_truncated(site: &dyn Site) -> Verdict 
         let given = grant.ttl.expect("a TTL");
         assert!(given >= ttl, "asked for {ttl:?}, granted {given:?}");
         assert!(shown + ms(600) >= ttl, "asked for {ttl:?}, the store keeps {shown:?}");
-        store.release(&claim.holding).await.expect("a release");
+        _ = store.release(&claim.holding).await.expect("a release");
     }
 
     // The shortest one works, or is refused as late on a machine this busy; it is never endless.

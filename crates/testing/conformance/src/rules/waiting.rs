@@ -33,7 +33,7 @@ pub async fn w1_a_release_before_the_wait_is_not_missed(site: &dyn Site) -> Verd
     let waiter = claim("x", LONG);
     granted(&a, &holder).await;
     queued(&b, &waiter).await;
-    a.release(&holder.holding).await.expect("a release");
+    _ = a.release(&holder.holding).await.expect("a release");
     within(SOON, "a lost wake-up does not cost a TTL", b.turn(&waiter)).await.expect("a grant");
     Ok(())
 }
@@ -237,7 +237,7 @@ pub async fn w1_a_waiter_that_forgot_its_turn_is_passed_over(site: &dyn Site) ->
     granted(&store, &holder).await;
     queued(&store, &forgetful).await;
     queued(&store, &next).await;
-    store.release(&holder.holding).await.expect("a release");
+    _ = store.release(&holder.holding).await.expect("a release");
     within(SOON * 3, "the next live waiter has it", store.turn(&next)).await.expect("a grant");
     let late = renewed(&store, &forgetful).await.expect("an answer");
     assert!(matches!(late, Renewal::Lost(_)), "{late:?}");
@@ -425,7 +425,7 @@ async fn times_passed(store: &dyn Store, served: &Mutex<Vec<Moment>>) -> Option<
     served.lock().push(asked);
     // Hold the lock for a moment, so that other tasks can queue even on a store whose calls never yield.
     tokio::task::yield_now().await;
-    store.release(&claim.holding).await.expect("a release");
+    _ = store.release(&claim.holding).await.expect("a release");
     passed
 }
 

@@ -33,7 +33,7 @@ async fn f3_a_writer_after_a_move_gets_a_fence_above_that_of_a_reader_during_it(
 
     let mut reader = step_three.read_write("x").read().await.unwrap();
     assert_eq!(reader.fence(), Some(last_fence));
-    reader.release().await.unwrap();
+    _ = reader.release().await.unwrap();
 
     let fence = step_four.lock("x").await.unwrap().fence();
     assert!(fence > last_fence, "the writer got {fence} after a reader with {last_fence}");

@@ -54,7 +54,7 @@ pub(super) async fn locked(
 ) -> Result<u32, Error> {
     let mut both = granted(locks.several(accounts).attempt().await?)?;
     let moved = transfer.await;
-    both.release().await?;
+    _ = both.release().await?;
     moved
 }
 

@@ -46,7 +46,7 @@ fn redis_runs_no_more_instructions() {
     guards.check("a transfer under two free locks", 385, async || {
         let mut both = locks.several(["from", "to"]).attempt().await.unwrap().acquired().unwrap();
         Amounts::on(&mut bare).transfer("from", "to", 1).await.unwrap().unwrap();
-        both.release().await.unwrap();
+        _ = both.release().await.unwrap();
     });
 
     let mut turns = Turns::new(&clients, [&["one"], &["one"]]);

@@ -37,7 +37,7 @@ async fn t1_a_server_that_restarted_is_not_counted_for_one_ttl() {
 
     let outcome = within(SOON, "an answer", guarded.claim(&second, Patience::Queue)).await;
     assert!(!is_granted(&outcome), "nor does it by handing over");
-    guarded.release(&second.holding).await.unwrap();
+    _ = guarded.release(&second.holding).await.unwrap();
     // Without the guard this is what happens: two hold.
     let counter_example = async || is_granted(&once(&unguarded, &claim("x", ttl)).await);
     eventually_async(SOON, "the counter-example is one", counter_example).await;

@@ -29,7 +29,7 @@ async fn w1_split_votes_among_many_contenders_come_together() {
             assert_eq!(inside.fetch_add(1, std::sync::atomic::Ordering::SeqCst), 0, "two hold");
             tokio::time::sleep(ms(1)).await;
             inside.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
-            store.release(&claim.holding).await.unwrap();
+            _ = store.release(&claim.holding).await.unwrap();
         });
     }
     within(SOON * 4, "all are served, long before a TTL", contenders.join_all()).await;
@@ -52,7 +52,7 @@ async fn w1_a_slow_server_is_no_tie_breaker() {
         let granted = usize::from(is_granted(&both.0)) + usize::from(is_granted(&both.1));
         assert!(granted <= 1, "{both:?}");
         for (store, claim) in [(&a, &first), (&b, &second)] {
-            store.release(&claim.holding).await.unwrap();
+            _ = store.release(&claim.holding).await.unwrap();
         }
     }
     servers[2].thaw();
@@ -115,7 +115,7 @@ async fn w2_a_thousand_waiters_of_one_client_come_and_go_within_the_limit_of_eac
     let unclear: Vec<_> = left.into_iter().filter(|(_, released)| released.is_err()).collect();
     assert!(unclear.len() <= 100, "{unclear:?}");
     for (claim, _) in unclear {
-        store.release(&claim.holding).await.unwrap();
+        _ = store.release(&claim.holding).await.unwrap();
     }
     eventually(SOON, "nothing is left", || keys(&servers).is_empty()).await;
 }
@@ -164,7 +164,7 @@ async fn w2_a_hand_over_costs_the_same_for_any_number_of_waiters() {
         let mut store = &holder;
         let before = scripts_run(&servers);
         for _ in 0..3 {
-            store.release(&held.holding).await.unwrap();
+            _ = store.release(&held.holding).await.unwrap();
             held = within(SOON, "the next one has it", turns.join_next()).await.unwrap().unwrap().unwrap();
             store = &others;
         }

@@ -38,7 +38,7 @@ async fn w1_a_waiter_behind_two_dead_clients_is_served_soon() {
     }
     let turn = queue(&waiter, &claim("x", TTL)).await;
     sleep(ms(100)).await;
-    release(&holder, &held).await;
+    _ = release(&holder, &held).await;
     within(4 * SECOND, "the turn comes", turn).await.unwrap().unwrap();
 }
 
@@ -76,7 +76,7 @@ async fn w3_an_offer_lasts_until_the_next_poll() {
     let held = take(&holder, "x", TTL).await;
     let turn = queue(&waiter, &claim("x", TTL)).await;
     sleep(4 * SECOND).await;
-    release(&holder, &held).await;
+    _ = release(&holder, &held).await;
     sleep(2 * SECOND).await;
     queued(&holder, &claim("x", TTL)).await;
     within(2 * SECOND, "the turn comes", turn).await.unwrap().unwrap();

@@ -81,7 +81,7 @@ async fn w3_others_cannot_use_up_the_writes_that_a_confirmation_needs() {
     let held = take(&near, "x", TTL).await;
     let waiter = claim_as("x", TTL, Mode::Shared);
     queued(&far, &waiter).await;
-    release(&near, &held).await;
+    _ = release(&near, &held).await;
 
     let mut readers = 0;
     let crowd = async {
@@ -110,7 +110,7 @@ async fn w1_a_release_waits_only_one_pause_for_the_offer_of_a_dead_waiter() {
     granted(&store, &first).await;
     granted(&store, &second).await;
     queued(&server.client(NEAR), &dead).await;
-    release(&store, &first).await;
+    _ = release(&store, &first).await;
 
     let began = Instant::now();
     assert_eq!(release(&store, &second).await, Release::Released);
@@ -174,7 +174,7 @@ async fn w3_the_hand_overs_of_a_semaphore_do_not_close_its_queue_behind_a_dead_h
         let next = permit();
         queued(&store, &next).await;
         assert_eq!(stored(&server)["waiters"][0]["owner"], next.owner().to_string());
-        release(&store, &held).await;
+        _ = release(&store, &held).await;
         granted(&store, &next).await;
         held = next;
     }

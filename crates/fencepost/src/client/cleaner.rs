@@ -161,7 +161,7 @@ impl Inner {
                 }
             };
 
-            release_with_retries(release, &*self.clock, until).await?;
+            _ = release_with_retries(release, &*self.clock, until).await?;
             if last_request == LastRequest::Answered {
                 return Ok(());
             }

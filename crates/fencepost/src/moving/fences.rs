@@ -69,7 +69,7 @@ impl MovingStore {
             in_old.fence
         } else if let Some((old, new)) = too_low {
             // Give the lock back, and wait until the new store's clock is past the old fence, if waiting can help.
-            self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
+            _ = self.new.release(&claim.holding).await.map_err(Error::spending_owner)?;
             clock::sleep(&*self.clock, time_to_catch_up(old, new).ok_or_else(|| self.too_low_error(claim, old, new))?)
                 .await;
             return Ok(None);

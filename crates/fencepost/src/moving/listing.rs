@@ -94,7 +94,7 @@ impl MovingStore {
                         .filter(|candidate| is_reader(candidate) && holder.as_ref().is_some_and(is_reader));
                     for (owner, mode) in in_this.chain(readers).filter_map(|holder| Some((holder.owner?, holder.mode)))
                     {
-                        other
+                        _ = other
                             .release(&Holding::one(Want { name: name.clone(), mode }, owner))
                             .await
                             .map_err(Error::outcome_unknown)?;

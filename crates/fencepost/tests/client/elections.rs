@@ -113,7 +113,7 @@ async fn a_slow_removal_of_the_leader_value_delays_the_release_by_a_second_and_i
     pass(&clock, Duration::from_secs(2)).await;
     assert!(locks.store().inspect(None).await.unwrap().is_empty() && !resigning.is_finished());
     pass(&clock, Duration::from_secs(2)).await;
-    resigning.await.unwrap().unwrap();
+    _ = resigning.await.unwrap().unwrap();
 }
 
 #[tokio::test]

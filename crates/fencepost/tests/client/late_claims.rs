@@ -75,7 +75,7 @@ async fn c1_a_late_claim_is_released_after_its_detached_lease_and_not_before() {
     scene.acquire().await.detach().await.unwrap();
     let late = scene.unanswered.lock()[0].clone();
     let store = scene.locks.store();
-    store.release(&Holding::exclusive(LockName::new("b").unwrap(), *late.owner())).await.unwrap();
+    _ = store.release(&Holding::exclusive(LockName::new("b").unwrap(), *late.owner())).await.unwrap();
     assert!(scene.is_held_after(5 * SECOND).await);
 
     _ = store.release(&late.holding).await.unwrap();

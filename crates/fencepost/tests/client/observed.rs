@@ -141,7 +141,7 @@ async fn one_of_each(locks: Locks<Correctness>) {
         tokio::task::yield_now().await;
         first.release().await
     });
-    released.unwrap();
+    _ = released.unwrap();
     let mut second = held(second.unwrap());
     locks.store().force(&LockName::new("a").unwrap(), None).await.unwrap();
     second.lost().await;

@@ -114,7 +114,7 @@ async fn a_shard_that_was_given_up_stays_free_and_only_an_unanswered_drop_warns(
     let alone = Alone::new("shards-given-up").await;
     let mut shards = alone.member.shards(1, TTL).unwrap();
 
-    alone.gain(&mut shards).await.release().await.unwrap();
+    _ = alone.gain(&mut shards).await.release().await.unwrap();
     assert_matches!(alone.event(&mut shards).await, None);
     shards.lost(0);
     drop(alone.gain(&mut shards).await);

@@ -42,7 +42,7 @@ macro_rules! keeps_all_promises {
 
         // An older table takes one lease. For a transfer, the error names the upgrade.
         for _ in 0..3 {
-            take(&locks, "계좌/1").await.release().await.unwrap();
+            _ = take(&locks, "계좌/1").await.release().await.unwrap();
         }
         let mut leases = [take(&locks, "계좌/1").await, take(&locks, "계좌/2").await];
         {

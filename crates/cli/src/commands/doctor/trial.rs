@@ -138,7 +138,7 @@ async fn hand_over(locks: &Locks<Efficiency>, mut held: AnyLease, waiter: &Claim
 
     let turn = clock::within(&**locks.clock(), HAND_OVER_WITHIN, locks.store().turn(waiter));
     let (grant, released) = tokio::join!(turn, held.release());
-    released.map_err(failed("release"))?;
+    _ = released.map_err(failed("release"))?;
     if let Some(grant) = grant {
         return grant.map(drop).map_err(failed("hand over"));
     }

@@ -52,7 +52,7 @@ fn w3_a_crowd_of_readers_has_time_to_confirm() {
     granted(&mut record, at(0), &holder);
     readers.iter().for_each(|reader| queued(&mut record, at(0), reader));
     queued(&mut record, at(0), &claim(Mode::Exclusive));
-    record.release(at(0), holder.owner()).unwrap();
+    _ = record.release(at(0), holder.owner()).unwrap();
     for (reader, commits) in readers.iter().zip(1..) {
         granted(&mut record, at(commits * 10), reader);
     }
@@ -197,7 +197,7 @@ fn w3_an_offer_is_longer_for_each_further_reader() {
     let mut record = held(&writer, &[(); 3].map(|()| claim(Mode::Shared)).each_ref());
     assert!(!record.holders[0].is_offer());
     assert_eq!(record.held_alone_by(), Some(*writer.owner()));
-    record.release(at(0), writer.owner()).unwrap();
+    _ = record.release(at(0), writer.owner()).unwrap();
     assert_eq!(record.ends_in(at(0)), CONFIRM_WITHIN + LONGER_FOR_EACH * 2);
     assert!(record.holders.iter().all(StoredHolder::is_offer));
     assert_eq!(record.held_alone_by(), None);
@@ -237,7 +237,7 @@ fn a_semaphore_keeps_its_limit_while_it_is_in_use() {
         assert!(matches!(outcome, ClaimOutcome::Refused(Refusal::SemaphoreInUse { of: 3 })), "{outcome:?}");
     }
     for claim in [first, second, third] {
-        record.release(at(0), claim.owner()).unwrap();
+        _ = record.release(at(0), claim.owner()).unwrap();
     }
     assert_eq!(record.limit, None);
 }

@@ -82,7 +82,7 @@ async fn readers(target: &Target, locks: &Locks<Efficiency>, count: usize) -> Re
         leaving.spawn(async move { lease.release().await });
     }
     while let Some(left) = leaving.join_next().await {
-        left.map_err(|error| broken(error.to_string()))??;
+        _ = left.map_err(|error| broken(error.to_string()))??;
     }
     Ok((came, each(began, count)))
 }
@@ -113,7 +113,7 @@ async fn waiters(target: &Target, count: usize) -> Result<f64, Error> {
     }
 
     while let Some(served) = waiting.join_next().await {
-        served.map_err(|error| broken(error.to_string()))??;
+        _ = served.map_err(|error| broken(error.to_string()))??;
     }
     let took = each(began, count);
     holders.close().await;

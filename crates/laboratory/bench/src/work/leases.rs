@@ -128,7 +128,7 @@ async fn take(
 async fn release(leases: &mut [Lease<Efficiency>]) -> Result<(), Error> {
     for some in leases.chunks_mut(TAKERS) {
         for released in join_all(some.iter_mut().map(|lease| lease.release())).await {
-            released?;
+            _ = released?;
         }
     }
     Ok(())

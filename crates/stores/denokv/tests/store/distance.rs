@@ -28,7 +28,7 @@ async fn r1_the_permits_of_one_client_are_not_in_each_others_way() {
     for claim in &claims {
         granted(&store, claim).await;
     }
-    release(&store, &claims[7]).await;
+    _ = release(&store, &claims[7]).await;
     // At 100 ms each, 100 renewals in a row would take 10 s, which is twice as long as `SOON`.
     network.set(Condition::SlowReplies(ms(100)));
     let answers = within(SOON, "all are answered", store.renew(&claims)).await;
@@ -49,7 +49,7 @@ async fn r1_a_lock_that_others_change_all_the_time_costs_no_other_lease() {
         loop {
             let waiter = claim("contended", TTL);
             queued(&near, &waiter).await;
-            release(&near, &waiter).await;
+            _ = release(&near, &waiter).await;
         }
     };
     tokio::select! {
@@ -80,7 +80,7 @@ async fn w1_a_waiter_whose_turn_comes_before_it_has_read_its_answer_wakes() {
         tokio::time::sleep(ms(50)).await;
     }
     network.set(Condition::Fair);
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     assert_matches!(claiming.await, Ok(Claimed::Queued(_)));
     within(SOON, "the turn comes", store.turn(&waiter)).await.unwrap();
 }

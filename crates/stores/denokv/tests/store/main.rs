@@ -63,7 +63,7 @@ async fn a_long_queue_goes_on_in_more_keys() {
     assert_eq!(release(&a, &holder).await, Release::Released);
     for (claim, turn) in claims.iter().zip(turns) {
         within(SOON, "the turn comes", turn).await.unwrap().unwrap();
-        release(&b, claim).await;
+        _ = release(&b, claim).await;
     }
     assert!(!more().await, "nothing stays of a long value");
 

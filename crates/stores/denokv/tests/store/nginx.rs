@@ -66,7 +66,7 @@ async fn w1_waiters_poll_while_a_proxy_buffers_their_watch() {
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
     let mut changed = proxied.cells().unwrap().changed(&change.key, None);
     assert!(tokio::time::timeout(ms(500), &mut changed).await.is_err());
-    release(&direct, &holder).await;
+    _ = release(&direct, &holder).await;
     direct.cells().unwrap().change(&change).await.unwrap();
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     within(SOON, "the change shows", changed).await.unwrap();

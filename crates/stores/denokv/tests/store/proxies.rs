@@ -82,7 +82,7 @@ async fn tls_checks_the_server() {
     let store = open(&url(&files.at("ca.pem"))).await.unwrap();
     let holder = claim("x", TTL);
     granted(&store, &holder).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     open(&url(&files.at("server.pem"))).await.expect("a pinned certificate");
     let error = open(&url(&other.at("ca.pem"))).await.unwrap_err();
     assert_eq!(error.kind(), ErrorKind::Misconfigured, "{error}");

@@ -33,7 +33,7 @@ async fn a_leader_that_freezes_is_left() {
     granted_again(&a, &other, FAILOVER).await;
     assert!(losses.try_recv().is_err(), "a change of the leader is no loss");
     assert!(!turn.is_finished(), "the lock is still held");
-    answered(FAILOVER, "it is released", async || a.release(&held.holding).await).await;
+    _ = answered(FAILOVER, "it is released", async || a.release(&held.holding).await).await;
 
     let grant = match within(FAILOVER, "the turn comes", turn).await.unwrap() {
         Ok(grant) => grant,
@@ -193,7 +193,7 @@ async fn a_claim_that_is_carried_out_late_has_no_effect() {
         join_all(releases).await;
         cluster.resume(follower);
         for claim in &late {
-            answered(FAILOVER, "it is released", async || store.release(&claim.holding).await).await;
+            _ = answered(FAILOVER, "it is released", async || store.release(&claim.holding).await).await;
         }
 
         // The follower has processed all requests in its sockets by now.
@@ -245,7 +245,7 @@ async fn c1_an_answer_to_the_second_try_does_not_make_the_first_one_forgotten() 
     }
 
     for claim in &held {
-        release(&other, claim).await;
+        _ = release(&other, claim).await;
     }
     within(FAILOVER, "etcd processes the late requests", gate.deliver()).await;
     let left = other.inspect(None).await.unwrap();
@@ -267,7 +267,7 @@ async fn c1_a_claim_that_the_network_holds_up_has_no_effect() {
     }
     gate.open();
     for claim in [&once, &queued] {
-        answered(FAILOVER, "it is released", async || store.release(&claim.holding).await).await;
+        _ = answered(FAILOVER, "it is released", async || store.release(&claim.holding).await).await;
     }
     within(FAILOVER, "etcd processes the late requests", gate.deliver()).await;
     let left = client(&cluster).await.inspect(None).await.unwrap();
@@ -284,7 +284,7 @@ async fn c1_a_removal_that_is_carried_out_late_takes_no_later_claim() {
     gate.close();
     assert_eq!(store.release(&first.holding).await.unwrap_err().applied(), Applied::Unknown);
     gate.open();
-    answered(FAILOVER, "it is released", async || store.release(&first.holding).await).await;
+    _ = answered(FAILOVER, "it is released", async || store.release(&first.holding).await).await;
     let second = claim("x", TTL);
     within(FAILOVER, "it is free", async {
         while !matches!(store.claim(&second, Patience::Once).await, Ok(Claimed::Granted(_))) {}
@@ -306,7 +306,7 @@ async fn f1_a_restored_snapshot_rewinds_fences_until_the_counter_has_passed_them
     let fence = async |store: &Arc<dyn Store>| {
         let mine = claim("x", TTL);
         let fence = granted(store, &mine).await.fence.unwrap().get();
-        release(store, &mine).await;
+        _ = release(store, &mine).await;
         fence
     };
 
@@ -336,7 +336,7 @@ async fn a_client_does_not_keep_alive_what_a_snapshot_brings_back() {
     let released = claim("x", ttl);
     granted(&store, &released).await;
     let snapshot = cluster.snapshot();
-    release(&store, &released).await;
+    _ = release(&store, &released).await;
     cluster.kill(0);
     tokio::time::sleep(ttl).await;
     cluster.restore(&snapshot);

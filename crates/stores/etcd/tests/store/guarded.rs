@@ -34,7 +34,7 @@ async fn a_guarded_write_takes_effect_only_while_the_lock_is_held() {
     assert!(written(&cluster, &first), "a renewal changes nothing about it");
     assert_matches!(store.force(held.name(), None).await.unwrap(), Forced::Broken(_));
     assert!(!written(&cluster, &first), "broken by force");
-    release(&store, &held).await;
+    _ = release(&store, &held).await;
     assert_eq!(guard(&store, &held), None);
 
     let next = take(&store, "x", TTL).await;
@@ -42,7 +42,7 @@ async fn a_guarded_write_takes_effect_only_while_the_lock_is_held() {
     let turn = queue(&store, &waiter).await;
     assert_eq!(guard(&store, &waiter), None, "a waiter holds nothing");
     let second = guard(&store, &next).unwrap();
-    release(&store, &next).await;
+    _ = release(&store, &next).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
     assert!(!written(&cluster, &second), "another holds it");
     assert!(written(&cluster, &guard(&store, &waiter).unwrap()));

@@ -80,7 +80,7 @@ async fn a_lock_that_is_taken_again_and_again_uses_one_key() {
     let turn = queue(&store, &again).await;
     assert_eq!(release(&store, &holder).await, Release::HeldByOther, "its key is another claim's now");
     assert_eq!(keys(&cluster, "fencepost/locks/x/").len(), 2);
-    release(&store, &waiter).await;
+    _ = release(&store, &waiter).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
 }
 
@@ -302,7 +302,7 @@ async fn closing_ends_a_session_without_claims() {
     let cluster = EtcdCluster::start(1);
     let store = client(&cluster).await;
     let mine = take(&store, "x", TTL).await;
-    release(&store, &mine).await;
+    _ = release(&store, &mine).await;
     assert_eq!(sessions(&cluster).len(), 1);
     store.close().await;
     assert_eq!(sessions(&cluster).len(), 0);

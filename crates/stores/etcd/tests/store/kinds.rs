@@ -44,7 +44,7 @@ async fn each_kind_of_claim_costs_the_documented_requests() {
     eventually(SOON, "both have looked", async || requests(&cluster) - before == 4.0).await;
 
     let warm_up = take(&store, "warm-up", TTL).await;
-    release(&store, &warm_up).await;
+    _ = release(&store, &warm_up).await;
     let alone = claim("x", TTL);
     assert_eq!(cost(&cluster, granted(&store, &alone)).await, 1.0, "a lock");
     assert_eq!(cost(&cluster, release(&store, &alone)).await, 1.0, "giving it back");
@@ -56,9 +56,9 @@ async fn each_kind_of_claim_costs_the_documented_requests() {
     }
 
     for waiter in &waiters {
-        release(&store, waiter).await;
+        _ = release(&store, waiter).await;
     }
-    release(&other, &held).await;
+    _ = release(&other, &held).await;
     let readers = [claim_as("x", TTL, Mode::Shared), claim_as("x", TTL, Mode::Shared)];
     for reader in &readers {
         assert_eq!(cost(&cluster, granted(&store, reader)).await, 1.0, "a reader, alone and beside another");
@@ -95,7 +95,7 @@ async fn each_kind_has_its_folder() {
 
         let listed = store.inspect(Some(&name("x"))).await.unwrap();
         assert_eq!(listed[0].holders[0].mode, mode);
-        release(&store, &claim).await;
+        _ = release(&store, &claim).await;
     }
     assert!(keys(&cluster, "fencepost/locks/").is_empty());
 }
@@ -120,7 +120,7 @@ async fn w2_a_permit_that_comes_back_wakes_the_next_one() {
 
     await_watches(&cluster, 3 + 40).await;
     let before = requests(&cluster);
-    release(&holder, &held[1]).await;
+    _ = release(&holder, &held[1]).await;
     let grant = within(SOON, "the next one has it", turns.remove(0)).await.unwrap().unwrap();
     assert_eq!(*grant.slots, [1], "the slot that came back");
     sleep(&BootClock, ms(500)).await; // and any other waiter that woke has asked by now
@@ -149,7 +149,7 @@ async fn w2_a_writer_that_goes_wakes_the_readers_behind_it_and_no_others() {
 
     await_watches(&cluster, 1 + 51).await;
     let before = requests(&cluster);
-    release(&a, &writer).await;
+    _ = release(&a, &writer).await;
     let others = turns.split_off(first.len());
     for grant in within(SOON, "the readers come in", join_all(turns)).await {
         assert_eq!(grant.unwrap().unwrap().fence, fence, "the last writer's fence");
@@ -283,7 +283,7 @@ async fn foreign_keys_hide_no_claim() {
         let second = permits(1, 1);
         let claimed = b.claim(&second, patience).await.unwrap();
         assert!(matches!(claimed, Claimed::Busy(_) | Claimed::Queued(_)), "{claimed:?}");
-        release(&b, &second).await;
+        _ = release(&b, &second).await;
     }
 
     refused(b.claim(&permits(1, 2), Patience::Once).await, "another limit");
@@ -323,7 +323,7 @@ async fn no_claim_is_granted_behind_a_mismatched_one() {
         let key = keys(&cluster, "fencepost/locks/elsewhere/").pop().unwrap();
         let value = cluster.etcdctl(&["get", &key, "--print-value-only"]);
         cluster.etcdctl(&["put", &key.replace("elsewhere", lock), value.trim()]);
-        release(&b, &elsewhere).await;
+        _ = release(&b, &elsewhere).await;
     };
 
     for (lock, first, dead, late) in [
@@ -353,7 +353,7 @@ async fn a_refused_claim_disturbs_no_other_claim() {
     let a = client(&cluster).await;
     let mistaken = open(&format!("etcd://{}", network.address)).await.unwrap();
     let warm_up = take(&mistaken, "warm-up", TTL).await;
-    release(&mistaken, &warm_up).await;
+    _ = release(&mistaken, &warm_up).await;
 
     let permit = Mode::Permits { count: 1, of: 2 };
     let reader = Mode::Shared;
@@ -369,7 +369,7 @@ async fn a_refused_claim_disturbs_no_other_claim() {
                 let next = claim_as("x", TTL, rightly);
                 let claimed = a.claim(&next, patience).await;
                 assert!(matches!(claimed, Ok(Claimed::Granted(_))), "{wrongly:?} among {rightly:?}: {claimed:?}");
-                release(&a, &next).await;
+                _ = release(&a, &next).await;
             }
         };
 

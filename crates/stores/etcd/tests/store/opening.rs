@@ -110,7 +110,7 @@ async fn a_user_with_permissions_to_the_namespace_can_do_everything() {
     assert_matches!(renewed(&a, &mine).await.unwrap(), fencepost_core::claim::Renewal::Renewed { .. });
     assert_eq!(b.inspect(None).await.unwrap().len(), 1);
 
-    release(&a, &mine).await;
+    _ = release(&a, &mine).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
     b.force(&name("x"), None).await.unwrap();
     // A restart forgets every login.

@@ -28,9 +28,9 @@ async fn foreign_keys_neither_block_nor_count() {
     cluster.etcdctl(&["put", "fencepost/locks/x/later", "somebody's"]);
     let listed = store.inspect(None).await.unwrap();
     assert_eq!((listed.len(), listed[0].holders.len(), listed[0].waiters.len()), (1, 1, 1));
-    release(&store, &first).await;
+    _ = release(&store, &first).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
-    release(&store, &waiter).await;
+    _ = release(&store, &waiter).await;
     let queued = claim("x", TTL);
     assert_matches!(store.claim(&queued, Patience::Queue).await.unwrap(), Claimed::Granted(_));
     assert_eq!(keys(&cluster, "fencepost/locks/x/").len(), 6, "the strays stay");
@@ -53,10 +53,10 @@ async fn w1_a_waiter_whose_own_claim_is_gone_does_not_believe_in_its_turn() {
     await_watches(&cluster, 3).await;
     let own = keys(&cluster, "fencepost/locks/x/").remove(1);
     cluster.etcdctl(&["del", &own]);
-    release(&a, &holder).await;
+    _ = release(&a, &holder).await;
     within(SOON, "the next one's turn", turn_c).await.unwrap().unwrap();
     assert!(tokio::time::timeout(ms(500), &mut turn_b).await.is_err(), "it has a new place, behind the holder");
-    release(&c, &second).await;
+    _ = release(&c, &second).await;
     within(SOON, "its turn comes after that", turn_b).await.unwrap().unwrap();
 }
 
@@ -74,11 +74,11 @@ async fn w1_a_waiter_that_leaves_before_its_turn_hands_nothing_over() {
         let first = queue(&b, &leaves).await;
         let mut turn = queue(last, &waits).await;
         first.abort();
-        release(&b, &leaves).await;
+        _ = release(&b, &leaves).await;
         assert!(tokio::time::timeout(ms(500), &mut turn).await.is_err(), "the lock is held");
-        release(&a, &holder).await;
+        _ = release(&a, &holder).await;
         within(SOON, "the turn", turn).await.unwrap().unwrap();
-        release(last, &waits).await;
+        _ = release(last, &waits).await;
     }
 }
 
@@ -97,7 +97,7 @@ async fn w1_a_claim_on_another_lease_is_not_trusted() {
     let own = keys(&cluster, "fencepost/locks/x/").remove(1);
     let value = cluster.etcdctl(&["get", &own, "--print-value-only"]);
     cluster.etcdctl(&["put", &own, value.trim(), "--lease", &foreign]);
-    release(&a, &holder).await;
+    _ = release(&a, &holder).await;
 
     let refused = within(SOON, "an answer", turn).await.unwrap().expect_err("it must not be believed");
     assert_eq!(refused.kind(), ErrorKind::Unavailable, "a repeated claim helps: {refused}");
@@ -138,11 +138,11 @@ async fn w1_a_release_before_the_watch_begins_is_noticed_at_once() {
             let waiter = claim_as("x", TTL, wanted);
             granted(&store, &holder).await;
             queued(&store, &waiter).await;
-            release(&store, &holder).await;
+            _ = release(&store, &holder).await;
             let began = now();
             within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
             times.push(now().since(began));
-            release(&store, &waiter).await;
+            _ = release(&store, &waiter).await;
         }
 
         times.sort();

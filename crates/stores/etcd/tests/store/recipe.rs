@@ -77,12 +77,12 @@ async fn etcdctl_lock_and_fencepost_exclude_each_other_and_share_one_queue() {
     assert!(next.is_waiting(), "we hold it");
     let last = claim("nightly/report", TTL);
     let turn = queue(&store, &last).await;
-    release(&store, &ours).await;
+    _ = release(&store, &ours).await;
     next.holds().await;
     assert!(!turn.is_finished(), "they hold it");
     next.give_back();
     within(SOON, "our turn", turn).await.unwrap().unwrap();
-    release(&store, &last).await;
+    _ = release(&store, &last).await;
     assert_eq!(keys(&cluster, "").len(), 0);
 }
 
@@ -138,6 +138,6 @@ async fn a_client_with_another_recipe_is_warned() {
         eventually(SOON, "a warning", async || log.text().contains("nightly/report")).await;
         assert!(log.text().contains("recipe"));
         cluster.etcdctl(&["del", "--prefix", "fencepost/"]);
-        release(&store, &held).await;
+        _ = release(&store, &held).await;
     }
 }

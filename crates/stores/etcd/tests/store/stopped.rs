@@ -59,7 +59,7 @@ async fn c2_a_frozen_server_costs_the_limit_at_each_call() {
 
     // The same owner tokens release the claims whose outcome was unknown.
     for claim in [&lost, &held, &queued] {
-        answered(SOON * 2, "it answers again", async || store.release(&claim.holding).await).await;
+        _ = answered(SOON * 2, "it answers again", async || store.release(&claim.holding).await).await;
     }
 
     eventually(SOON * 2, "nothing is left", async || {

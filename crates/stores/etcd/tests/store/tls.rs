@@ -28,7 +28,7 @@ async fn tls_with_a_private_ca_and_a_client_certificate() {
     let b = open(&format!("{full}&server_name=locks.example")).await.unwrap();
     let mine = take(&a, "x", TTL).await;
     let turn = queue(&b, &claim("x", TTL)).await;
-    release(&a, &mine).await;
+    _ = release(&a, &mine).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
 
     files.openssl("x509 -req -in client.csr -CA ca.pem -CAkey ca.key -out version-1.pem");

@@ -24,7 +24,7 @@ impl Broken {
         let network = Network::before(cluster.address(0)).await.unwrap();
         let ours = open(&format!("etcd://{}?timeout=10s", network.address)).await.unwrap();
         let warm_up = take(&ours, "warm-up", TTL).await;
-        release(&ours, &warm_up).await;
+        _ = release(&ours, &warm_up).await;
         let observer = client(&cluster).await;
         Self { cluster, network, ours, observer }
     }
@@ -80,9 +80,9 @@ async fn c2_a_claim_whose_connection_breaks_is_of_unknown_outcome() {
     let waiter = claim("x", TTL);
     let done = async || broken.on("x").await == (1, 1);
     broken.unanswered("a place in the queue", broken.ours.claim(&waiter, Patience::Queue), done).await;
-    answered(SOON * 2, "it is released", async || broken.ours.release(&waiter.holding).await).await;
+    _ = answered(SOON * 2, "it is released", async || broken.ours.release(&waiter.holding).await).await;
     assert_eq!(broken.on("x").await, (1, 0));
-    release(&broken.observer, &holder).await;
+    _ = release(&broken.observer, &holder).await;
 }
 
 /// The retry finds that nothing listens, so the retry was not applied. That says nothing about the first try.
@@ -139,7 +139,7 @@ async fn f3_a_late_write_of_a_slot_does_not_move_its_holder() {
     sleep(&BootClock, ms(300)).await;
     // The waiter hears of the release after 300 ms, has read the free slot after 600 ms, and then writes.
     network.set(Condition::SlowReplies(ms(300)));
-    release(&other, &c).await;
+    _ = release(&other, &c).await;
     sleep(&BootClock, ms(450)).await;
 
     let late = ms(3000);
@@ -147,7 +147,7 @@ async fn f3_a_late_write_of_a_slot_does_not_move_its_holder() {
     sleep(&BootClock, ms(300)).await;
     turn.abort();
     network.set(Condition::Fair);
-    release(&other, &b).await;
+    _ = release(&other, &b).await;
     let ours = within(SOON * 3, "a slot", store.turn(&waiter)).await.unwrap().slots;
     sleep(&BootClock, late).await;
     assert_ne!(granted(&other, &next).await.slots, ours);
@@ -200,7 +200,7 @@ async fn c1_callers_that_give_up_do_not_starve_other_locks() {
             for _ in 0..4 {
                 tokio::time::sleep(ms(300)).await;
                 let lease = within(SOON, "a free lock", take(&broken.ours, "free", TTL)).await;
-                release(&broken.ours, &lease).await;
+                _ = release(&broken.ours, &lease).await;
             }
         }
     };
@@ -221,7 +221,7 @@ async fn t3_a_claim_that_the_barrier_keeps_rejecting_ends_at_the_timeout() {
     network.set(Condition::SlowReplies(ms(1000)));
     let abandoned = claim("abandoned", TTL);
     tokio::time::timeout(ms(100), ours.claim(&abandoned, Patience::Once)).await.unwrap_err();
-    release(&ours, &abandoned).await;
+    _ = release(&ours, &abandoned).await;
     let barrier = cluster.etcdctl(&["get", "--prefix", "--keys-only", "fencepost/sessions/"]);
     let raise = || cluster.etcdctl(&["put", barrier.trim(), ""]);
 

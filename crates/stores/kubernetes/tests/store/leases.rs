@@ -31,7 +31,7 @@ async fn the_manifests_apply_as_restricted_and_kubectl_shows_the_holder() {
     let holder = take(&store, "importer", TTL).await;
     let identity = format!("{}_{:.8}", Claimant::here().host, holder.owner().to_string());
     assert!(site.kubectl("get lease importer").contains(&identity));
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     assert_eq!(site.admin("GET", "importer", "")["spec"]["holderIdentity"], Value::Null);
 }
 

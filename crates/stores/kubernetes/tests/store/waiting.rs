@@ -87,7 +87,7 @@ async fn w1_holders_and_waiters_survive_a_restart_that_expires_their_versions() 
     assert!(matches!(event, Some(Ok(Event::Value(_)))), "{event:?}");
     renewed_again(&first, &holder, SOON).await;
     assert!(!turn.is_finished());
-    release(&first, &holder).await;
+    _ = release(&first, &holder).await;
     assert_matches!(within(SOON, "the waiter's turn", turn).await.unwrap(), Ok(Acquired(_)));
 }
 
@@ -128,6 +128,6 @@ async fn w1_waiters_survive_429() {
     for _ in 0..30 {
         is_throttled().await;
     }
-    release(&admin, &holder).await;
+    _ = release(&admin, &holder).await;
     assert_matches!(within(SOON, "the waiter's turn", turn).await.unwrap(), Ok(Acquired(_)));
 }

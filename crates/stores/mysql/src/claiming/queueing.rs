@@ -129,7 +129,7 @@ pub(super) async fn claim_by_record(client: &Arc<Client>, claim: &Claim, patienc
     // Each round removes what an earlier connection has left. It would end as soon as the server misses that
     // connection.
     while is_of_another_session(&seen.record, claim) {
-        records::release(&excerpts, &claim.holding).await.map_err(Error::outcome_unknown)?;
+        _ = records::release(&excerpts, &claim.holding).await.map_err(Error::outcome_unknown)?;
         (claimed, seen) = records::claim(&excerpts, claim, patience).await?;
     }
     let claimed = match claimed {

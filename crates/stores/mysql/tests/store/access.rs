@@ -49,7 +49,7 @@ async fn the_documented_permissions_are_enough() {
     let waiter = claim("y", TTL);
     granted(&app, &holder).await;
     let turn = queue(&app, &waiter).await;
-    release(&app, &holder).await;
+    _ = release(&app, &holder).await;
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     let change = Change::write(name("cell"), Expected::Absent, *b"x").unwrap();
     assert_matches!(app.cells().unwrap().change(&change).await.unwrap(), Changed::Done(_));

@@ -36,7 +36,7 @@ async fn an_idle_client_sends_nothing_and_gives_up_its_connections() {
         let waiter = claim(mode, 60 * MINUTE);
         let turn = queue(&store, &waiter).await;
         pass_until(&relay, &clock, Duration::ZERO, 2).await;
-        release(&other, &holder).await;
+        _ = release(&other, &holder).await;
         within(SOON * 6, "the turn comes", turn).await.unwrap().unwrap();
         clock.advance(Duration::from_secs(15));
         pass_until(&relay, &clock, Duration::ZERO, 1).await;
@@ -45,7 +45,7 @@ async fn an_idle_client_sends_nothing_and_gives_up_its_connections() {
         tokio::time::sleep(ms(200)).await;
         assert!(is_renewed(&renewed(&store, &waiter).await));
         assert_eq!(relay.traffic().opened, 2, "a holder keeps its connection");
-        release(&store, &waiter).await;
+        _ = release(&store, &waiter).await;
 
         let sent = || relay.traffic().other_bytes + relay.traffic().poll_bytes;
         let before = sent();

@@ -51,7 +51,7 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
             loop {
                 let waiter = claim_as(lock, TTL, wanted);
                 queued(&near, &waiter).await;
-                release(&near, &waiter).await;
+                _ = release(&near, &waiter).await;
             }
         };
 
@@ -92,7 +92,7 @@ async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_
     let _next_writer = queue(&near, &claim("x", TTL)).await;
     readers.iter().for_each(|(_, network)| network.set(Condition::SlowReplies(ms(100))));
     let fence = near.inspect(None).await.unwrap()[0].holders[0].fence;
-    release(&near, &writer).await;
+    _ = release(&near, &writer).await;
     for (turn, _network) in readers {
         assert_eq!(within(SOON, "each reader is in", turn).await.unwrap().unwrap().fence, fence);
     }

@@ -45,7 +45,7 @@ async fn a_semi_synchronous_failover_loses_no_grant() {
     let rival = open(&url).await.unwrap();
     let turn = queue(&rival, &claim("x", TTL)).await;
     renewed_again(&store, &holder, TTL).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     assert!(within(TTL, "the turn comes", turn).await.unwrap().unwrap().fence > first.fence);
     take(&rival, "y", TTL).await;
 }

@@ -23,7 +23,7 @@ async fn a_fenced_table_rejects_an_older_fence() {
     for _ in 0..2 {
         let claim = claim("x", TTL);
         fences.push(granted(&store, &claim).await.fence.unwrap());
-        release(&store, &claim).await;
+        _ = release(&store, &claim).await;
     }
 
     let write =

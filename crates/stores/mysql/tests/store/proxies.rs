@@ -92,7 +92,7 @@ async fn f2_fences_and_versions_are_exact_on_a_server_with_a_wrong_clock() {
         let holder = claim("x", TTL);
         let fence = granted(&store, &holder).await.fence.unwrap();
         assert_eq!(server.sql("SELECT fence FROM fencepost_locks"), [fence.to_string()]);
-        release(&store, &holder).await;
+        _ = release(&store, &holder).await;
         let changed =
             store.cells().unwrap().change(&Change::write(name(time), Expected::Absent, *b"x").unwrap()).await.unwrap();
         assert_eq!(changed, Changed::Done(store.cells().unwrap().read(&name(time)).await.unwrap().unwrap().version));
@@ -125,9 +125,9 @@ async fn w1_behind_a_proxy_waiters_poll_and_nothing_is_prepared() {
         let holder = take(&holding, "x", TTL).await;
         let waiter = claim("x", TTL);
         let turn = queue(&waiting, &waiter).await;
-        release(&holding, &holder).await;
+        _ = release(&holding, &holder).await;
         within(SOON, "the turn comes", turn).await.unwrap().unwrap();
-        release(&waiting, &waiter).await;
+        _ = release(&waiting, &waiter).await;
     }
     assert!(!server.sql("SELECT argument FROM mysql.general_log").concat().contains("GET_LOCK"));
     assert_eq!((status(&server, "Com_stmt_prepare"), proxy.lock().connections), (0, 1));

@@ -109,7 +109,7 @@ fn rush(server: &MysqlServer, clients: u64, tasks: u64, mode: Mode, end: End) ->
         };
 
         if let End::Served = end {
-            release(&holding, &holder).await;
+            _ = release(&holding, &holder).await;
         }
         join_all(waiters.iter().map(finish)).await;
     };
@@ -354,7 +354,7 @@ async fn c2_a_full_queue_refuses_at_once(start: Start) {
     }
     assert!(is_renewed(&renewed(&store, &holder).await));
 
-    release(&store, &last).await;
+    _ = release(&store, &last).await;
     queued(&store, &claim("x", LONG)).await;
     assert!(relay.traffic().other_bytes < 100_000, "{:?}", relay.traffic());
 }

@@ -251,7 +251,7 @@ async fn w3_a_client_that_waits_for_many_locks_misses_no_offer() {
     let second = queue(&near, &claim("x", long)).await;
     network.set(Condition::SlowReplies(ms(50)));
     tokio::time::sleep(ms(10_500)).await;
-    release(&near, &held).await;
+    _ = release(&near, &held).await;
     tokio::select! {
         grant = within(SOON, "the turn comes", first) => drop(grant.unwrap().unwrap()),
         _ = second => panic!("the first waiter was passed over"),

@@ -22,7 +22,7 @@ async fn a_killed_connection_frees_its_locks_and_tells_their_holder() {
     let first = granted(&session, &held[0]).await;
     granted(&session, &held[1]).await;
     granted(&session, &held[2]).await;
-    session.release(&Holding::exclusive(name("mistaken"), *held[1].owner())).await.unwrap();
+    _ = session.release(&Holding::exclusive(name("mistaken"), *held[1].owner())).await.unwrap();
     session.detach(&*take(&session, "detached", TTL).await).await.unwrap();
     assert!(is_busy(&leases, "tried").await && is_busy(&leases, "read").await);
     let turn = queue(&leases, &claim("awaited", TTL)).await;
@@ -51,7 +51,7 @@ async fn no_grant_names_a_session_that_has_ended() {
     // A client that holds nothing finds out during its next claim.
     let earlier = take(&session, "x", TTL).await;
     let ended = session_of(&other, "x").await;
-    release(&session, &earlier).await;
+    _ = release(&session, &earlier).await;
     kill(&server, &ended).await;
     take(&session, "x", TTL).await;
     assert!(is_busy(&other, "x").await);
@@ -62,7 +62,7 @@ async fn no_grant_names_a_session_that_has_ended() {
     kill(&server, &session_of(&other, "x").await).await;
     let waits = async || other.inspect(Some(&name("y"))).await.unwrap()[0].waiters.len() == 1;
     eventually(SOON, "it waits again", waits).await;
-    release(&other, &holder).await;
+    _ = release(&other, &holder).await;
     within(SOON, "the turn comes", turn).await.unwrap().unwrap();
     assert!(is_busy(&other, "y").await);
 
@@ -107,7 +107,7 @@ async fn a_waiter_stays_calm_after_one_of_two_readers_has_gone() {
     granted(&gone, &first).await;
     granted(&staying, &claim_as("x", TTL, Mode::Shared)).await;
     let _turn = queue(&waiter, &claim("x", TTL)).await;
-    release(&gone, &first).await;
+    _ = release(&gone, &first).await;
     gone.close().await;
     let questions =
         || server.sql("SHOW GLOBAL STATUS LIKE 'Questions'")[0].replace("Questions", "").trim().parse::<u32>().unwrap();

@@ -31,7 +31,7 @@ async fn the_lock_passes_on_without_a_poll(server: &MysqlServer) {
     for store in [1, 1, 0, 0].repeat(6).into_iter().map(|number| &stores[number]) {
         let waiter = Arc::new(Claim { claimant: claimant.clone(), ..(*claim("x", TTL)).clone() });
         let turn = queue(store, &waiter).await;
-        release(holder.0, &holder.1).await;
+        _ = release(holder.0, &holder.1).await;
         let grant = within(SOON, "the waiter is woken", turn).await.unwrap().unwrap();
         let shown = store.inspect(Some(waiter.name())).await.unwrap().remove(0).holders.remove(0);
         assert_eq!((shown.fence, &shown.claimant), (grant.fence, &*claimant));
@@ -47,7 +47,7 @@ async fn a_waiter_follows_the_claim_before_one_that_has_left(server: &MysqlServe
     let turn = queue(&second, &claim_as("y", TTL, Mode::Shared)).await;
     for ahead in [leaving, holder] {
         blocked_behind(server, &ahead).await;
-        release(&first, &ahead).await;
+        _ = release(&first, &ahead).await;
     }
     within(SOON, "the reader is woken", turn).await.unwrap().unwrap();
 }
@@ -71,7 +71,7 @@ async fn no_signal_lock_outlasts_its_claim(server: &MysqlServer) {
     store.downgrade(&claims[2]).await.unwrap();
     store.force(claims[4].name(), None).await.unwrap();
     for holder in claims[4..].iter().step_by(2) {
-        release(&store, holder).await;
+        _ = release(&store, holder).await;
     }
     eventually(SOON, "all are free", async || count() == ["0"]).await;
 }
@@ -113,7 +113,7 @@ async fn w2_waiters_give_up_their_second_connection_on_a_crowded_server() {
     let _crowd = join_all((0..10).map(|_| mysql_async::Conn::from_url(server.url()))).await;
     let find = format!("SELECT id FROM information_schema.processlist WHERE id = {connection}");
     eventually(SOON * 3, "it is closed", async || server.sql(&find).is_empty()).await;
-    release(&holding, &holder).await;
+    _ = release(&holding, &holder).await;
     within(SOON, "the waiter polls", turn).await.unwrap().unwrap();
 }
 
@@ -146,7 +146,7 @@ async fn c1_a_waiter_leaves_by_one_write(start: Start) {
     }
     let before = status(&server, "Com_update");
     for waiter in waiters[7..].iter().chain(&waiters[..7]) {
-        release(&store, waiter).await;
+        _ = release(&store, waiter).await;
     }
     assert_eq!(status(&server, "Com_update") - before, 20);
     assert_eq!(server.sql("SELECT owner IS NOT NULL AND others IS NULL FROM fencepost_locks"), ["1"]);
@@ -165,7 +165,7 @@ async fn w3_a_hot_lock_lets_a_compare_and_set_through() {
         if let Claimed::Queued(_) = store.claim(&next, Patience::Queue).await.unwrap() {
             store.turn(&next).await.unwrap();
         }
-        release(store, &next).await;
+        _ = release(store, &next).await;
         turns.set(turns.get() + 1);
     };
 

@@ -113,7 +113,7 @@ async fn a_successor_that_goes_on_to_another_queue_flushes() {
     let holder = take(&store, "a", TTL).await;
     let both = claim_all(&["a", "b"], TTL, Mode::Exclusive);
     queued(&store, &both).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     stop_wal_writer(&server);
     queued(&store, &both).await;
     server.kill();

@@ -159,7 +159,7 @@ async fn c2_a_full_queue_refuses_newcomers_and_keeps_its_waiters() {
     assert!(error.to_string().contains("10000 requests wait for this lock"), "{error}");
     assert!(!error.is_worth_waiting_out(), "a request would claim again and again");
     queued(&store, &first).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     within(SOON, "the turn", store.turn(&first)).await.unwrap();
     queued(&store, &late).await;
 }
@@ -179,7 +179,7 @@ async fn w3_the_longest_queue_is_served_in_order() {
     stores[0].claim(&claim("x", TTL), Patience::Queue).await.expect_err("the queue is full");
     for (store, turn, waiter) in waiters {
         assert!(!turn.is_finished());
-        release(holder.0, &holder.1).await;
+        _ = release(holder.0, &holder.1).await;
         within(TTL, "the next in the queue has it", turn).await.unwrap().unwrap();
         holder = (store, waiter);
     }

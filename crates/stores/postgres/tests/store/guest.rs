@@ -41,9 +41,9 @@ async fn work(store: &Arc<dyn Store>, lock: &str) {
     let turn = queue(store, &waiter).await;
     let key = name(lock);
     let _ = tokio::time::timeout(ms(500), store.cells().unwrap().changed(&key, None)).await;
-    release(store, &holder).await;
+    _ = release(store, &holder).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
-    release(store, &waiter).await;
+    _ = release(store, &waiter).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

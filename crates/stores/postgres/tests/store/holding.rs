@@ -136,7 +136,7 @@ async fn a_dead_waiter_does_not_keep_a_name_a_semaphore() {
     let store = client(&server).await;
     let holder = claim_as("x", TTL, Mode::Permits { count: 1, of: 1 });
     granted(&store, &holder).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     server.sql(
         "postgres",
         "UPDATE fencepost.locks SET waiters = 1; \

@@ -14,14 +14,14 @@ async fn w1_a_silent_waiter_delays_the_next_one_by_seconds_and_not_by_its_ttl() 
     let holder = claim("x", TTL);
     let turn = queue(&store, &holder).await;
     server.wait_for("SELECT bool_and(client IS NOT NULL) FROM fencepost.claims");
-    release(&store, &first).await;
+    _ = release(&store, &first).await;
     let fence = within(SOON * 4, "the first hand-over", turn).await.unwrap().unwrap().fence;
     queued(&store, &claim("x", TTL * 10)).await;
     network.set(Condition::Silence);
 
     let other = client(&server).await;
     let next = queue(&other, &claim("x", TTL)).await;
-    release(&other, &holder).await;
+    _ = release(&other, &holder).await;
     let grant = within(SOON * 4, "the next waiter has the lock", next).await.unwrap().unwrap();
     assert!(grant.fence > fence);
 }

@@ -143,7 +143,7 @@ async fn c4_a_damaged_row_is_an_error_whose_advice_works() {
         server.sql("postgres", "DELETE FROM fencepost.locks");
         let next = claim("x", TTL);
         assert!(granted(&store, &next).await.fence > fence);
-        release(&store, &next).await;
+        _ = release(&store, &next).await;
     }
 }
 
@@ -191,13 +191,13 @@ async fn c2_a_row_that_stays_locked_is_unavailable_and_not_busy() {
 async fn c1_a_claim_that_the_server_reaches_after_its_release_leaves_nothing() {
     let server = migrated(&[]).await;
     let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
-    release(&store, &*take(&store, "x", TTL).await).await;
+    _ = release(&store, &*take(&store, "x", TTL).await).await;
     let holding = lock_row(&server, "x", 4.0);
     row_is_locked(&server).await;
     let claims = ["x", "x", "x", "x", "y"].map(|lock| claim_as(lock, TTL, Mode::Shared));
     let answers = join_all(claims.iter().map(|claim| store.claim(claim, Patience::Once))).await;
     assert_eq!(answers[4].as_ref().unwrap_err().applied(), Applied::Unknown);
-    release(&store, &claims[4]).await;
+    _ = release(&store, &claims[4]).await;
     store.claim(&claims[4], Patience::Once).await.expect_err("the late release would end this grant");
     holding.join().unwrap();
     let free = "SELECT count(*) FROM fencepost.locks WHERE name = 'y' AND readers = 0";
@@ -214,7 +214,7 @@ async fn c2_a_release_whose_copy_is_on_its_way_may_be_applied() {
     let server = migrated(&[]).await;
     server.sql("postgres", "CREATE ROLE app LOGIN SUPERUSER");
     let store = open(&format!("postgres://app@{}/postgres?timeout=1s", server.address())).await.unwrap();
-    release(&store, &*take(&store, "x", TTL).await).await;
+    _ = release(&store, &*take(&store, "x", TTL).await).await;
     let held = take(&store, "z", TTL).await;
     server.sql("postgres", "ALTER ROLE app NOLOGIN");
     let holding = lock_row(&server, "x", 4.0);
@@ -475,7 +475,7 @@ async fn r1_waiters_that_come_and_go_do_not_hold_up_a_renewal() {
             let waiter = claim("x", TTL);
             queued(other, &waiter).await;
             tokio::time::sleep(ms(100)).await;
-            release(other, &waiter).await;
+            _ = release(other, &waiter).await;
         }
     });
 
@@ -506,7 +506,7 @@ async fn w3_readers_that_get_the_lock_together_keep_their_place_before_the_next_
         readers.push(queue(&store, &claim_as("x", TTL, Mode::Shared)).await);
     }
     let _next_writer = queue(&store, &claim("x", TTL)).await;
-    release(&store, &writer).await;
+    _ = release(&store, &writer).await;
     for turn in within(SOON * 4, "all readers are in", join_all(readers)).await {
         turn.unwrap().unwrap();
     }

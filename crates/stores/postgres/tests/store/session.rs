@@ -348,7 +348,7 @@ async fn l4_claims_that_wait_for_a_locked_row_end_no_session() {
     let store = open(&format!("{}?mode=session&timeout=1s", server.url("postgres"))).await.unwrap();
     let mut lost = losses(&store);
     take(&store, "x", TTL).await;
-    release(&store, &*take(&store, "y", TTL).await).await;
+    _ = release(&store, &*take(&store, "y", TTL).await).await;
     let administrator = server.administrator();
     let locking = std::thread::spawn(move || {
         let lock = "SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE";
@@ -368,7 +368,7 @@ async fn r1_claims_that_wait_for_a_locked_row_delay_no_renewal() {
     let server = migrated(&[]).await;
     let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
     let held = [take(&store, "x", TTL).await];
-    release(&store, &*take(&store, "y", TTL).await).await;
+    _ = release(&store, &*take(&store, "y", TTL).await).await;
     let other = connected(&server.url("postgres")).await;
     other.batch_execute("BEGIN; SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE").await.unwrap();
 
@@ -400,7 +400,7 @@ async fn r1_a_lease_is_renewed_if_the_server_refuses_a_second_connection() {
     let server = migrated(&[]).await;
     let store = open(&format!("{}?timeout=1s", server.url("postgres"))).await.unwrap();
     let held = take(&store, "x", TTL).await;
-    release(&store, &*take(&store, "y", TTL).await).await;
+    _ = release(&store, &*take(&store, "y", TTL).await).await;
     let other = connected(&server.url("postgres")).await;
     other.batch_execute("BEGIN; SELECT FROM fencepost.locks WHERE name = 'y' FOR UPDATE").await.unwrap();
     let try_it = async || store.claim(&claim("y", TTL), Patience::Once).await.unwrap_err().to_string();

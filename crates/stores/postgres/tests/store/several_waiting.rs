@@ -46,9 +46,9 @@ async fn f1_a_claim_goes_from_queue_to_queue_and_ends_with_one_new_fence() {
         for _ in 0..5 {
             last = passed(&other, &claim("e", TTL)).await;
         }
-        release(&other, &b).await;
+        _ = release(&other, &b).await;
         until_state(&server, &all, "abc(d)").await;
-        release(&other, &d).await;
+        _ = release(&other, &d).await;
         let fence = within(SOON, "the turn", turn).await.unwrap().unwrap().fence;
         assert!(fence > last, "{fence:?} after {last:?}");
 
@@ -98,11 +98,11 @@ async fn c1_a_claim_that_is_refused_or_released_while_it_waits_leaves_nothing() 
     granted(&store, &claim_as("s", TTL, Mode::Permits { count: 1, of: 3 })).await;
     let all = several(&["a", "b", "s"], TTL);
     queued(&store, &all).await;
-    release(&store, &all).await;
+    _ = release(&store, &all).await;
     assert_eq!(state_of(&server, &all), "");
 
     let turn = queue(&store, &all).await;
-    release(&store, &b).await;
+    _ = release(&store, &b).await;
     let error = within(SOON, "the refusal", turn).await.unwrap().unwrap_err();
     assert_eq!((error.kind(), error.lock()), (ErrorKind::Mismatch, Some(&name("s"))), "{error}");
     assert_eq!(state_of(&server, &all), "");

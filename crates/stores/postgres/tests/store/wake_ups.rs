@@ -31,7 +31,7 @@ async fn w1_a_waiter_that_is_announced_during_the_release_gets_the_message() {
     );
     tokio::time::sleep(ms(200)).await; // for the check that follows the announcement
     drop(pause);
-    releasing.await.unwrap();
+    _ = releasing.await.unwrap();
     within(SOON, "the turn", turn).await.unwrap().unwrap();
     assert_eq!(missed.count().await, 0);
 }

@@ -197,7 +197,7 @@ async fn locks_of_all_masters_are_listed_broken_and_renewed_in_pipelines() {
     assert!(reads < 60, "six hundred commands in pipelines, in {reads} reads");
 
     for claim in &held {
-        release(&store, claim).await;
+        _ = release(&store, claim).await;
     }
     assert_eq!(store.inspect(None).await.unwrap(), []);
 }

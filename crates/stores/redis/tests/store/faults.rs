@@ -101,7 +101,7 @@ async fn c2_a_frozen_server_costs_the_limit_and_the_outcome_is_unknown() {
     assert_eq!((error.retry(), error.applied()), (Retry::Later, Applied::Unknown), "the client tries again: {error}");
     server.thaw();
     // The server has granted a claim whose reply nobody read. Its owner token releases it.
-    answered(SOON, "the server answers again", async || store.release(&lost.holding).await).await;
+    _ = answered(SOON, "the server answers again", async || store.release(&lost.holding).await).await;
     take(&store, "x", TTL).await;
 }
 
@@ -257,7 +257,7 @@ async fn w1_a_waiter_whose_subscription_is_at_another_server_gets_its_turn() {
     let mine = take(&holder, "x", TTL).await;
     let turn = queue(&waiter, &claim("x", TTL)).await;
     super::eventually(SOON, "it listens", || !other.cli(&["PUBSUB", "CHANNELS"]).is_empty()).await;
-    release(&holder, &mine).await;
+    _ = release(&holder, &mine).await;
     within(SOON * 2, "the turn comes with a heartbeat", turn).await.unwrap().unwrap();
 }
 

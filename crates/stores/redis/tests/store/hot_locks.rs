@@ -15,7 +15,7 @@ async fn hot_holder(url: &str) -> (Arc<dyn Store>, Arc<Claim>) {
     let first = take(&store, "x", TTL).await;
     let holder = claim("x", TTL);
     queued(&store, &holder).await;
-    release(&store, &first).await;
+    _ = release(&store, &first).await;
     within(SOON, "the first hand-over", store.turn(&holder)).await.unwrap();
     (store, holder)
 }
@@ -36,6 +36,6 @@ async fn w1_a_silent_waiter_delays_the_next_one_by_seconds_and_not_by_its_ttl() 
 
     let other = client(&server).await;
     let next = queue(&other, &claim("x", TTL)).await;
-    release(&other, &holder).await;
+    _ = release(&other, &holder).await;
     within(SOON * 4, "the next waiter has the lock", next).await.unwrap().unwrap();
 }

@@ -56,7 +56,7 @@ async fn an_idle_client_sends_nothing_and_its_next_lease_learns_of_a_break() {
     pass_intervals(&clock, 5).await;
     assert!(is_listening(&server), "a holder listens, however rarely it renews");
 
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     reporter.set_has_leases(false);
     until_idle(&server, &clock).await;
     server.cli(&["CONFIG", "RESETSTAT"]);

@@ -32,7 +32,7 @@ async fn w3_the_late_release_of_a_reader_serves_the_queue() {
     let short = Claim { ttl: claim("x", ms(10)).ttl, ..(*reader).clone() };
     renewed(&a, &Arc::new(short)).await.unwrap();
     sleep(&BootClock, ms(30)).await;
-    release(&a, &reader).await;
+    _ = release(&a, &reader).await;
     let holder = server.cli(&["GET", "fencepost:{x}"]);
     assert!(holder.contains(&waiter.owner().to_string()), "the release has served the waiter: {holder}");
     served(turn).await;
@@ -192,7 +192,7 @@ async fn w2_a_waiter_without_a_place_does_not_make_the_others_claim_again() {
         queue(&store, &claim("x", TTL)).await;
     }
     server.cli(&["CONFIG", "RESETSTAT"]);
-    release(&store, &held).await;
+    _ = release(&store, &held).await;
     served(second).await;
     sleep(&BootClock, ms(300)).await;
     assert!(server.calls("evalsha") < 25, "{} scripts", server.calls("evalsha"));
@@ -215,7 +215,7 @@ async fn w2_readers_of_a_dead_client_are_passed_over_once_for_all_behind_them() 
     dead.close().await;
     eventually(SOON, "one client listens", || server.cli(&["PUBSUB", "CHANNELS"]).lines().count() == 1).await;
     server.cli(&["CONFIG", "RESETSTAT"]);
-    release(&alive, &holder).await;
+    _ = release(&alive, &holder).await;
     assert!((200..2000).contains(&server.calls("hget")), "{}", server.calls("hget"));
 }
 

@@ -261,7 +261,7 @@ async fn a_waiter_that_has_not_confirmed_is_not_named_as_the_holder() {
     let holder = take(&a, "x", LONG).await;
     let waiter = claim("x", LONG);
     queued(&b, &waiter).await;
-    release(&a, &holder).await;
+    _ = release(&a, &holder).await;
     // On a slow machine, the offer to the waiter may be over.
     if let Claimed::Busy(busy) = once(&a, &claim("x", LONG)).await.unwrap() {
         assert!(busy.holder.as_ref().is_none_or(|named| named.owner != Some(*waiter.owner())), "{busy:?}");

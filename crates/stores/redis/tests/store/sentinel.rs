@@ -293,7 +293,7 @@ async fn c2_a_waiter_soon_learns_that_no_replica_confirms_its_turn() {
     let turn = queue(&store, &claim("x", TTL)).await;
     renewed(&store, &holder).await.unwrap(); // so that the server knows the script
     pause_replicas(&set);
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     let error = within(ms(3500), "before four tries are over", turn).await.unwrap().unwrap_err();
     assert!(error.to_string().contains("0 of 1 replicas"), "{error}");
 }

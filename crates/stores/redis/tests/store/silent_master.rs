@@ -41,7 +41,7 @@ async fn w1_a_waiter_subscribes_at_the_successor_of_a_silent_master() {
     eventually(FAILOVER, "the waiter listens there", || subscriptions(new) == 1).await;
     let waits = async || matches!(store.claim(&waiter, Patience::Queue).await, Ok(Claimed::Queued(_)));
     eventually_async(FAILOVER, "the waiter has its place there", waits).await;
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     within(SOON, "the turn", store.turn(&waiter)).await.unwrap();
 }
 
@@ -122,7 +122,7 @@ async fn w3_a_hand_over_arrives_while_the_client_has_no_connection_for_plain_mes
         master.try_commands(&[&["CONFIG", "SET", "maxclients", "1"], &["CLIENT", "KILL", "ID", &client]]).unwrap();
     }
     sleep(&BootClock, ms(300)).await; // until the client has noticed
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     within(SOON, "the turn", turn).await.unwrap().unwrap();
 }
 
@@ -201,7 +201,7 @@ async fn w1_a_silent_master_delays_no_waiter_at_another_one() {
     take(&store, "x", TTL).await;
     take(&store, elsewhere, TTL).await;
     queue(&store, &waiter).await.abort();
-    release(&store, &waiter).await;
+    _ = release(&store, &waiter).await;
     master.cli(&["CLIENT", "PAUSE", "10000", "ALL"]);
     sleep(&BootClock, ms(1500)).await; // the client unsubscribes after a second
     within(SOON, "a place in the other queue", queue(&store, &claim(elsewhere, TTL))).await.abort();

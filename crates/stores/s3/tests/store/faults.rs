@@ -141,7 +141,7 @@ async fn the_requests_are_those_that_the_page_counts() {
     // So soon after the grant, a renewal with the same TTL may have nothing to write.
     let longer = Claim { ttl: claim("x", TTL * 2).ttl, ..Claim::clone(&holder) }.into();
     assert!(is_renewed(&renewed(&store, &longer).await));
-    release(&store, &holder).await;
+    _ = release(&store, &holder).await;
     assert_eq!(proxy.take_methods(), "GET PUT GET PUT GET PUT");
 
     take(&store, "x", TTL).await;

@@ -18,7 +18,7 @@ async fn the_server_restarts_after_a_client_has_ended_with_many_locks() {
     let store = open_on(&url, Arc::new(ManualClock::new())).await.unwrap();
     let claims: Vec<_> = (0..1500).map(|number| claim(&format!("{number:%>500}"), SOON * 4)).collect();
     let grants = join_all(claims.iter().map(|claim| granted(&store, claim))).await;
-    release(&store, &claims[0]).await;
+    _ = release(&store, &claims[0]).await;
     assert_eq!(granted(&store, &claims[1499]).await.fence, grants[1499].fence, "a repeated claim keeps its session");
     eventually(SOON * 8, "the sessions end", async || server.figure("zk_ephemerals_count") == Some(0.0)).await;
     server.kill();
@@ -81,7 +81,7 @@ async fn a_long_queue_is_listed_for_few_of_its_waiters() {
     let joined = listings();
     assert!(joined < 40, "{joined} listings");
     for (claim, turn) in waiting {
-        release(&store, &holder).await;
+        _ = release(&store, &holder).await;
         within(SOON, "the turn", turn).await.unwrap().unwrap();
         holder = claim;
     }

@@ -137,9 +137,9 @@ async fn clients_with_different_recipes_exclude_each_other() {
         let turn = queue(second, &waiter).await;
         let listed = second.inspect(None).await.unwrap().remove(0);
         assert_eq!((listed.holders[0].owner, listed.waiters.len()), (Some(*holder.owner()), 1));
-        release(first, &holder).await;
+        _ = release(first, &holder).await;
         within(SOON, "the turn comes", turn).await.unwrap().unwrap();
-        release(second, &waiter).await;
+        _ = release(second, &waiter).await;
     }
 }
 

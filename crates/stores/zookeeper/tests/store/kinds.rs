@@ -392,7 +392,7 @@ async fn a_holder_of_permits_behind_a_waiter_is_listed_and_broken() {
     let late = permits(1, 2);
     granted(&store, &all).await;
     queued(&store, &slow).await;
-    release(&store, &all).await;
+    _ = release(&store, &all).await;
     granted(&store, &late).await;
     let shown = store.inspect(None).await.unwrap().remove(0);
     assert_eq!((shown.holders.len(), shown.waiters.len()), (1, 1));
@@ -410,6 +410,6 @@ async fn f3_a_writer_that_never_held_gives_no_reader_its_fence() {
     queued(&other, &impatient).await;
     let turn = queue(&store, &reader()).await;
     tokio::time::sleep(ms(300)).await; // until it watches the writer
-    release(&other, &impatient).await;
+    _ = release(&other, &impatient).await;
     assert_eq!(within(SOON, "its turn", turn).await.unwrap().unwrap().fence, first.fence);
 }

@@ -197,7 +197,7 @@ async fn f3_a_writer_that_repeats_its_claim_leaves_readers_no_old_fence() {
         });
     });
 
-    release(&store, &first).await;
+    _ = release(&store, &first).await;
     let written = within(SOON, "the second writer's turn", other.turn(&second)).await.unwrap().fence;
     let read = tokio::join!(other.turn(&reader), async {
         tokio::time::sleep(ms(200)).await; // the reader finds the writer before it

@@ -286,7 +286,7 @@ async fn r1_an_old_lease_does_not_wait_for_the_heartbeat_that_a_young_one_needs(
         if proof > old_proof {
             break (young, proof);
         }
-        release(&store, &young).await;
+        _ = release(&store, &young).await;
         tokio::time::sleep(ms(20)).await;
     };
     BootClock.sleep_until(young_proof.moment().after(ttl / 3)).await; // the watchdog renews it then

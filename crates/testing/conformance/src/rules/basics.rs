@@ -73,6 +73,6 @@ async fn short_grant(store: &Arc<dyn Store>) -> (Arc<Claim>, Grant) {
             Err(error) if error.kind() == ErrorKind::LateGrant || now().since(sent) > ttl / 2 => ttl *= 2,
             other => panic!("the lock must be free: {other:?}"),
         }
-        release(store, &claim).await;
+        _ = release(store, &claim).await;
     }
 }

@@ -134,7 +134,7 @@ pub async fn c1_a_late_claim_of_a_live_client_is_released(site: &dyn Site) -> Ve
     // Some stores read before they write, so their second request is the one that takes the lock.
     for (lock, timely_replies, is_cancelled) in [("retried", 0, false), ("cancelled", 0, true), ("written", 1, true)] {
         let locks = locks_at(site, &site.disturbed_url()?).await;
-        take(&locks, lock, LONG).await.release().await.expect("an answer");
+        _ = take(&locks, lock, LONG).await.release().await.expect("an answer");
         let delay = async {
             for _ in 0..timely_replies {
                 network.next_reply().await;

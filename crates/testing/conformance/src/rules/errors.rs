@@ -296,7 +296,7 @@ pub async fn c4_a_foreign_value_is_reported_at_once(site: &dyn Site) -> Verdict 
     }
     site.tamper(Tampering::Delete(&name("x"))).await?;
     drop(take(&locks, "x", LONG).await); // it was never touched
-    take(&locks, "y", LONG).await.release().await.expect("other names are not concerned");
+    _ = take(&locks, "y", LONG).await.release().await.expect("other names are not concerned");
     return Ok(());
 
     async fn refused(locks: &Locks<Efficiency>) {

@@ -317,7 +317,7 @@ pub async fn f1_fences_rise_over_a_restart_of_the_server(site: &dyn Site) -> Ver
 pub async fn f4_an_unreadable_fence_is_not_started_again(site: &dyn Site) -> Verdict {
     issues_fences(site)?;
     let locks = fenced(site).await;
-    taken(&locks, LONG).await.release().await.expect("an answer");
+    _ = taken(&locks, LONG).await.release().await.expect("an answer");
     site.tamper(Tampering::CorruptFence(&name("x"))).await?;
     let fresh = fenced(site).await;
     for locks in [&locks, &fresh] {

@@ -38,7 +38,7 @@ pub async fn a_newcomer_to_a_long_queue_learns_who_is_before_it(site: &dyn Site)
         assert_eq!(busy.holder.expect("the answer names the holder").fence, fence);
         let waiters = queue.waiters.len() as u64;
         assert!(busy.ahead.is_none_or(|ahead| ahead == waiters), "{:?} instead of {waiters}", busy.ahead);
-        release(&queue.many, &newcomer).await;
+        _ = release(&queue.many, &newcomer).await;
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ impl LongQueue {
             if number % 7 == 6 {
                 turn.abort();
                 turn.await.expect_err("it was aborted");
-                release(client, &claim).await;
+                _ = release(client, &claim).await;
             } else {
                 waiters.push_back(((client.clone(), claim), turn));
             }
@@ -85,7 +85,7 @@ impl LongQueue {
     async fn serve_next(&mut self) -> Grant {
         let (next, turn) = self.waiters.pop_front().expect("a waiter");
         let (client, held) = std::mem::replace(&mut self.holder, next);
-        release(&client, &held).await;
+        _ = release(&client, &held).await;
         within(SOON, "the next in the queue has it", turn).await.expect("no panic").expect("a grant")
     }
 }

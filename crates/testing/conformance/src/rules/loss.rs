@@ -208,7 +208,7 @@ pub async fn l4_a_deletion_is_heard_without_asking(site: &dyn Site) -> Verdict {
         return Err(crate::site::DoesNotApply("the store tells nobody of a deletion"));
     }
     // A release of another lock must not make the client forget this one.
-    locks.store().release(&Holding::exclusive(name("y"), *lease.owner())).await.expect("an answer");
+    _ = locks.store().release(&Holding::exclusive(name("y"), *lease.owner())).await.expect("an answer");
     site.tamper(Tampering::Delete(&name("x"))).await?;
     assert_eq!(reason_of_loss(&lease, SOON).await, LossReason::Deleted);
     Ok(())

@@ -238,7 +238,7 @@ pub async fn o3_a_release_whose_reply_is_lost_reports_no_loss(site: &dyn Site) -
 pub async fn o3_a_repeated_release_of_nothing_is_not_called_released(site: &dyn Site) -> Verdict {
     let network = site.network()?;
     let locks = locks_at(site, &site.disturbed_url()?).await;
-    take(&locks, "x", LONG).await.release().await.expect("an answer");
+    _ = take(&locks, "x", LONG).await.release().await.expect("an answer");
     let ended = claim("x", LONG);
     network.set(Condition::SlowReplies(ms(1000)));
     let release = answered(LONG, "the release is answered", async || locks.store().release(&ended.holding).await);

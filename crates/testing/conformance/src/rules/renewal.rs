@@ -136,14 +136,14 @@ pub async fn r2_a_dropped_guard_is_freed(site: &dyn Site) -> Verdict {
     let a = locks(site).await;
     let b = locks(site).await;
     drop(take(&a, "x", LONG).await);
-    acquired(within(SOON, "it is free at once", b.lock("x").attempt()).await).release().await.expect("an answer");
+    _ = acquired(within(SOON, "it is free at once", b.lock("x").attempt()).await).release().await.expect("an answer");
     let request = a.lock("x").ttl(LONG);
     let task = tokio::spawn(async move {
         let _lease = acquired(request.attempt().await);
         std::panic::resume_unwind(Box::new("a task that fails")); // without the hook's noise in the test's output
     });
     assert!(task.await.expect_err("it panicked").is_panic());
-    acquired(within(SOON, "it is free at once", b.lock("x").attempt()).await).release().await.expect("an answer");
+    _ = acquired(within(SOON, "it is free at once", b.lock("x").attempt()).await).release().await.expect("an answer");
     nothing_left(site, SOON).await;
     Ok(())
 }

@@ -57,7 +57,7 @@ pub async fn w1_no_wake_up_is_missed_without_a_fault(site: &dyn Site) -> Verdict
                     store.turn(&wanted).await.expect("a grant");
                 }
                 sleep(ms(2)).await;
-                release(&store, &wanted).await;
+                _ = release(&store, &wanted).await;
             }
         });
     }
@@ -146,7 +146,7 @@ pub async fn w1_a_dead_waiter_is_passed_over_for_one_of_the_releasing_client(sit
     doomed.die();
     drop(dying);
     tokio::time::sleep(site.expiry_lag()).await; // the client has stopped asking for the time
-    release(&alive, &holder).await;
+    _ = release(&alive, &holder).await;
     within(SOON * 2, "the next live waiter has it", turn).await.expect("no panic").expect("a grant");
     Ok(())
 }
@@ -205,7 +205,7 @@ pub async fn a_lock_is_held_since_the_grant(site: &dyn Site) -> Verdict {
         let turn = queue(&b, &waiter).await;
         let came = wall_unix_ms(&*clock());
         sleep(ms(50)).await;
-        release(&a, &holder).await;
+        _ = release(&a, &holder).await;
         within(SOON, "the turn comes", turn).await.expect("no panic").expect("a grant");
 
         let since = async || {

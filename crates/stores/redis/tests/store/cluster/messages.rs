@@ -50,7 +50,7 @@ async fn w2_the_message_of_a_hand_over_stays_within_its_slot() {
     }
 
     drop(claiming);
-    release(&other, &cancelled).await;
+    _ = release(&other, &cancelled).await;
     eventually(SOON, "it also unsubscribes after a cancelled claim", || !listens()).await;
 }
 
@@ -70,7 +70,7 @@ async fn w1_a_waiter_subscribes_on_the_connection_that_an_earlier_one_has_left()
     queued(&other, &earlier).await;
     let connections = master.calls("hello");
     assert!(listens() && connections > 0);
-    release(&other, &earlier).await;
+    _ = release(&other, &earlier).await;
     eventually(SOON, "it unsubscribes", || !listens()).await;
 
     queued(&other, &claim("x", TTL)).await;

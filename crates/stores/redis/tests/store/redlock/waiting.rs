@@ -209,7 +209,7 @@ async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters()
     let _later = queue(&idle, &second).await;
     let since = idle.inspect(Some(held.name())).await.unwrap()[0].holders[0].since_unix_ms.unwrap();
     assert!(since <= wall_unix_ms(&*clock), "the lock is held since the future");
-    release(&busy, &held).await;
+    _ = release(&busy, &held).await;
     within(SOON, "the first waiter gets the lock", turn).await.unwrap().unwrap();
 }
 

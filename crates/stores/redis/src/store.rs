@@ -87,6 +87,8 @@ async fn behind_sentinels(config: &SentinelConfig, clock: &Arc<dyn Clock>) -> Re
 }
 
 async fn cluster(config: &ClusterConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+    // Wrong TLS settings must fail here, because the cluster would take them for a node that is unreachable.
+    Fixed::new(&config.nodes[0])?;
     let cluster = Cluster::open(&config.nodes, clock.clone()).await.map_err(failed)?;
     opening::check_masters(cluster.masters().await.unwrap_or_default()).await;
     Ok(Servers::Cluster { cluster: Box::new(cluster), subscriptions: Subscriptions::new() })

@@ -310,7 +310,7 @@ impl Subcommand {
     /// the configuration changes.
     fn settle_store(&self, global: &Global) -> Result<(), Ending> {
         if let Self::Run(run::Run { wanted, .. }) | Self::Acquire(acquire::Acquire { wanted, .. }) = self {
-            wanted.check_for_misplaced_store(global)?;
+            global.check_for_misplaced_store(&wanted.names)?;
         }
         match self {
             Self::Run(run) if run.is_for_several_hosts() => global.require_named_store("run the job")?,

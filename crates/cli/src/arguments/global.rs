@@ -4,7 +4,7 @@ use std::{path::Path, sync::OnceLock};
 
 use clap::{ArgMatches, Args, parser::ValueSource};
 use fencepost::{
-    Namespace,
+    LockName, Namespace,
     config::{self, Resolved, Source},
     memory, registry,
     url::StoreUrl,
@@ -135,8 +135,21 @@ impl Global {
         }
     }
 
-    pub(crate) fn has_store_flag(&self) -> bool {
-        self.choice.by_flag
+    /// Fails if a name is a store's URL whose `--store` is missing. A URL can also be the name of the one lock in a
+    /// configured store, such as that of the database that a migration changes.
+    pub(crate) fn check_for_misplaced_store(&self, names: &[LockName]) -> Result<(), Ending> {
+        let is_store = |name: &str| {
+            name.contains(":/") && StoreUrl::parse(name).is_ok_and(|url| registry::capabilities_of(&url).is_some())
+        };
+        let may_be_meant = self.choice.by_flag || names.len() == 1 && self.configured_store()?.is_some();
+        if may_be_meant || !names.iter().any(|name| is_store(name.as_str())) {
+            return Ok(());
+        }
+        // The message omits the name, which can contain a password.
+        Err(Ending::usage(
+            "one of the lock names is the URL of a store, so the locks would not be in that store; write --store before \
+             it, or if you do mean it as a name, add --store with the store for the locks",
+        ))
     }
 
     /// The text of `--store` or its variable.

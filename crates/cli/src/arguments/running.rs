@@ -3,13 +3,10 @@
 use std::{ffi::OsString, time::Duration};
 
 use clap::Args;
-use fencepost::{LockName, Ttl, claim::Mode, registry::capabilities_of, semaphore::MAX_PERMITS, url::StoreUrl};
+use fencepost::{LockName, Ttl, claim::Mode, semaphore::MAX_PERMITS};
 
-use super::{
-    Global,
-    values::{label, name, positive_span, span, ttl},
-};
-use crate::output::exit::{self, Ending};
+use super::values::{label, name, positive_span, span, ttl};
+use crate::output::exit;
 
 /// The most locks of one `run`. Their names must fit into one environment variable (128 KiB).
 /// Their descriptors must fit into one message to the guardian (253).
@@ -75,22 +72,6 @@ impl Wanted {
             return Some(format!("--permits {count} asks for more permits than the semaphore has with --of {of}"));
         }
         None
-    }
-
-    /// Fails if a name is a store's URL whose `--store` is missing. A URL can also be the name of the one lock in a
-    /// configured store, such as that of the database that a migration changes.
-    pub(crate) fn check_for_misplaced_store(&self, global: &Global) -> Result<(), Ending> {
-        let is_store =
-            |name: &str| name.contains(":/") && StoreUrl::parse(name).is_ok_and(|url| capabilities_of(&url).is_some());
-        let may_be_meant = global.has_store_flag() || self.names.len() == 1 && global.configured_store()?.is_some();
-        if may_be_meant || !self.names.iter().any(|name| is_store(name.as_str())) {
-            return Ok(());
-        }
-        // The message omits the name, which can contain a password.
-        Err(Ending::usage(
-            "one of the lock names is the URL of a store, so the locks would not be in that store; write --store before \
-             it, or if you do mean it as a name, add --store with the store for the locks",
-        ))
     }
 
     /// The error message for a flag that works with one lock only, if the user gave it with several names.

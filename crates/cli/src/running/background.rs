@@ -7,9 +7,10 @@
 //! Rejected: failing for every leftover, which would fail those builds; ending idle processes, since a backup can wait
 //! for hours.
 //!
-//! **GnuPG's daemons belong to no line of a crontab.** The first `gpg` starts them, and every other `gpg` of the user connects to
-//! them. So once they have detached, they neither keep a lock nor get a signal, however their line ends. They do not
-//! pile up, since each keyring has one of each. Rejected: TERM without KILL, after which a new `gpg` has to wait.
+//! **GnuPG's daemons belong to no line of a crontab.** The first `gpg` starts them, and every other `gpg` of the user
+//! connects to them. So once they have detached, they neither keep a lock nor get a signal, however their line ends.
+//! They do not pile up, since each keyring has one of each. Rejected: TERM without KILL, after which a new `gpg` has to
+//! wait.
 //!
 //! **Other known agents are no work.** Each `ssh-agent` is private to its line, and never ends. Agents stay while any
 //! other process is left, since that may need them.

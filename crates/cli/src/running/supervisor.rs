@@ -15,6 +15,7 @@ mod ending;
 mod interruption;
 mod job_control;
 mod launcher;
+mod leftovers;
 mod orphans;
 mod outcome;
 mod probe;
@@ -43,6 +44,7 @@ use tokio::sync::{SetOnce, watch};
 
 use self::{
     job_control::{RunsIn, undo_stop_key},
+    leftovers::{Leftovers, asks_to_end},
     store::SupervisedStore,
 };
 pub(crate) use self::{
@@ -79,7 +81,7 @@ pub(crate) struct Supervisor<'a> {
     pub(crate) signals: Signals,
     /// Set to the command's exit code when it has ended and has left processes behind.
     pub(crate) lingers_after: SetOnce<u8>,
-    /// For a crontab's line: their programs, once the guardian has listed them.
+    /// Their programs, once the guardian has listed them.
     pub(crate) background: watch::Sender<Option<Programs>>,
     /// If the release finds the lock gone before this time, another holder may have worked beside the command. After
     /// it, the lease has simply run out since the command's end.
@@ -310,7 +312,7 @@ impl Supervisor<'_> {
         let mut announced = held.deadline();
         let mut came = Vec::new();
         let mut command: Option<Pid> = None;
-        let mut came_while_it_ran = None;
+        let mut leftovers: Option<Leftovers> = None;
         let mut overdue = None;
         self.stop_reason.set(None);
 
@@ -336,6 +338,13 @@ impl Supervisor<'_> {
                         self.send(&Request::Signal(caught.number));
                         self.wake_guardian();
                     }
+                    if asks_to_end(caught.number) || leftovers.is_some() && signals::is_fatal(caught.number) {
+                        self.send(&Request::Interrupted);
+                    }
+                    // The guardian reports only a stop of the command itself.
+                    if leftovers.is_some() && caught.number == Signal::TSTP.as_raw() {
+                        self.stop_as_well(caught.number, place, &mut came);
+                    }
                 }
                 report = self.channel.next() => match report {
                     Some(Report::Started(pid)) => {
@@ -348,10 +357,14 @@ impl Supervisor<'_> {
                     Some(Report::NotStarted(error)) => return self.not_started(error),
                     Some(Report::TooLate) => return Outcome { by_our_signal: asked_to_end(&came, None), ..self.too_late() },
                     Some(Report::Lingering(code)) => {
-                        came_while_it_ran = Some(came.len());
+                        leftovers = Some(Leftovers::new(self.locked.role, code, came.len()));
                         let _ = self.lingers_after.set(code); // only `elect` runs a second command, and never reads it
                     }
-                    Some(Report::Background(programs)) => drop(self.background.send_replace(Some(programs))),
+                    Some(Report::Background(programs)) => {
+                        if let Some(leftovers) = &mut leftovers {
+                            self.follow(leftovers, programs, &mut place);
+                        }
+                    }
                     Some(Report::Stopped(_)) if self.guardian.is_none() => {} // the other jobs must go on
                     Some(Report::Stopped(signal)) => self.stop_as_well(signal, place, &mut came),
                     Some(Report::Ended(ended)) => {
@@ -371,8 +384,11 @@ impl Supervisor<'_> {
                         // signal.
                         let by_hang_up = ended.signal == Some(Signal::HUP.as_raw()) && self.has_lost_terminal();
                         let asked_by = |signals| outcome.by_our_signal || by_quit_key || by_hang_up || asked_to_end(signals, ended.signal);
-                        let cut_short = asked_by(&came[..came_while_it_ran.unwrap_or(came.len())]);
-                        return Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
+                        let came_while_it_ran = leftovers.as_ref().map_or(came.len(), |left| left.earlier_signals);
+                        let cut_short = asked_by(&came[..came_while_it_ran]);
+                        let outcome = Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
+                        let Some(leftovers) = leftovers else { return outcome };
+                        return self.judge(&leftovers, &ended, &came, &why, outcome);
                     }
                     None => return self.guardian_died(place, command).await,
                 },
@@ -416,8 +432,7 @@ impl Supervisor<'_> {
 /// Whether a signal in `came` asks this process to end too. INT, QUIT and TERM always do.
 /// Another signal does only if the command died of it.
 fn asked_to_end(came: &[Caught], died_of: Option<i32>) -> bool {
-    let ends = [Signal::INT, Signal::QUIT, Signal::TERM].map(Signal::as_raw);
-    came.iter().any(|caught| ends.contains(&caught.number) || died_of == Some(caught.number))
+    came.iter().any(|caught| asks_to_end(caught.number) || died_of == Some(caught.number))
 }
 
 fn broken(error: io::Error) -> Ending {

@@ -73,6 +73,8 @@ fn the_record_raises_an_alarm_and_the_work_is_not_repeated() {
         world.run(flags, name, "true").ended().with_code(next);
     }
 
+    // The failure of a line's first trial would raise no alarm.
+    world.run(&["--record"], "d", "true").ended().with_code(0);
     let crontab = world.directory.path().join("crontab");
     fs::write(&crontab, format!("# fencepost: --name d\n@daily {script}\n")).unwrap();
     let log = world.finish(&["cron", "--json", "--run=d", crontab.to_str().unwrap()]).with_code(76).stderr;

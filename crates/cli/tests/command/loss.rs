@@ -8,7 +8,7 @@ use std::{
 
 use rustix::process::{Pid, Signal};
 
-use crate::world::{LONG, Running, STUBBORN, World, ends_within, is_alive, look_for};
+use crate::world::{LONG, Running, STUBBORN, World, ends_within, is_alive};
 
 #[test]
 #[ignore = "timed"]

@@ -26,7 +26,11 @@ impl Guardian<'_> {
             let groups = [self.job, os::group_of(self.command)];
             self.signal_all(signal, |group| groups.contains(&group));
         } else {
-            self.signal_all(signal, os::any_group);
+            let reach = self.signal_all(signal, os::any_group);
+            // The supervisor may have sent it before it learned of the command's end.
+            if signal == Signal::TERM && self.background.is_some() && self.plan.is_lingering() {
+                self.left_behind = reach;
+            }
         }
     }
 

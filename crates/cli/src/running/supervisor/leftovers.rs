@@ -45,7 +45,14 @@ impl Supervisor<'_> {
 
     /// Turns a success into a failure if background work was stopped: by one of the signals that `came`, or else by the
     /// guardian, for the reason `why`.
-    pub(super) fn judge(&self, leftovers: &Leftovers, ended: &Ended, came: &[Caught], why: &str, outcome: Outcome) -> Outcome {
+    pub(super) fn judge(
+        &self,
+        leftovers: &Leftovers,
+        ended: &Ended,
+        came: &[Caught],
+        why: &str,
+        outcome: Outcome,
+    ) -> Outcome {
         let (earlier, later) = came.split_at(leftovers.earlier_signals);
         let late_signal = later.iter().find(|caught| signals::is_fatal(caught.number));
         if !leftovers.are_working || ended.left_behind == 0 && ended.unkillable.is_none() && late_signal.is_none() {
@@ -63,7 +70,8 @@ impl Supervisor<'_> {
                 (Outcome { end: End::Code(ending.exit_code), by_our_signal: true, cut_short: true, ..outcome }, ending)
             }
             None => {
-                let ending = Ending::coded("lost", exit::LOST).saying(format!("{}: {why}, {stopped}", self.named(None)));
+                let ending =
+                    Ending::coded("lost", exit::LOST).saying(format!("{}: {why}, {stopped}", self.named(None)));
                 (Outcome { end: End::Stopped, stopped_because: Some(why.to_owned()), ..outcome }, ending)
             }
         };

@@ -1,6 +1,7 @@
 # The service, for HTTP clients, the page and Prometheus; see docs/operations/deployment.md.
-# It needs role.yaml and a Secret:
+# It needs role.yaml and two Secrets:
 #   kubectl create secret generic fencepost-tokens --from-file=tokens
+#   kubectl create secret tls fencepost-tls --cert=tls.crt --key=tls.key
 apiVersion: v1
 kind: Service
 metadata:
@@ -8,7 +9,7 @@ metadata:
   labels: {app: fencepost}
 spec:
   selector: {app: fencepost}
-  ports: [{name: http, port: 7171}]
+  ports: [{name: https, port: 7171}]
 ---
 apiVersion: apps/v1
 kind: Deployment
@@ -35,8 +36,8 @@ spec:
             # In a cluster with only IPv6, write [::]:7171, or the probes fail.
             - --listen=0.0.0.0:7171
             - --tokens=/etc/fencepost/tokens
-            # Tokens cross the cluster's network in clear. For TLS, pass --tls-cert and --tls-key instead.
-            - --plaintext
+            - --tls-cert=/etc/fencepost/tls.crt
+            - --tls-key=/etc/fencepost/tls.key
             - --host=fencepost
             - --host=fencepost.$(NAMESPACE)
             - --host=fencepost.$(NAMESPACE).svc
@@ -46,18 +47,19 @@ spec:
             - name: NAMESPACE
               valueFrom:
                 fieldRef: {fieldPath: metadata.namespace}
-          ports: [{name: http, containerPort: 7171}]
+          ports: [{name: https, containerPort: 7171}]
           # The service listens only after it has reached the store, and waits up to 30 s for that.
-          startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 30}
-          livenessProbe: {httpGet: {path: /healthz, port: http}, timeoutSeconds: 5}
-          readinessProbe: {httpGet: {path: /readyz, port: http}, timeoutSeconds: 5}
+          startupProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, periodSeconds: 2, failureThreshold: 30}
+          livenessProbe: {httpGet: {path: /healthz, port: https, scheme: HTTPS}, timeoutSeconds: 5}
+          readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, timeoutSeconds: 5}
           # The Service routes to a terminating pod for a moment, but an idle service exits as soon as it gets TERM.
           # This hook needs Kubernetes 1.30.
           lifecycle:
             preStop: {sleep: {seconds: 5}}
           resources:
             requests: {cpu: 50m, memory: 64Mi}
-          volumeMounts: [{name: tokens, mountPath: /etc/fencepost, readOnly: true}]
+          volumeMounts: [{name: secrets, mountPath: /etc/fencepost, readOnly: true}]
       volumes:
-        - name: tokens
-          secret: {secretName: fencepost-tokens}
+        - name: secrets
+          projected:
+            sources: [{secret: {name: fencepost-tokens}}, {secret: {name: fencepost-tls}}]

@@ -254,7 +254,7 @@ pub(crate) enum Subcommand {
     /// A client takes a lock with one request, and holds it for as long as it stays connected: curl -N -X POST
     /// http://127.0.0.1:7171/v1/locks/NAME/hold
     ///
-    /// The service accepts connections only from this host, unless you change that with --listen.
+    /// The service serves only your own user and root on this host, unless you pass --tokens or --listen.
     /// docs/reference/http-service.md lists all requests, and the service describes itself at /openapi.json.
     #[command(after_help = "Example: fencepost --store redis://10.0.0.5 serve --listen unix:/run/fencepost.sock")]
     Serve(serve::Serve),

@@ -1,8 +1,15 @@
 //! The state that all requests share.
 
-use std::time::Duration;
+use std::{
+    sync::atomic::{AtomicBool, Ordering::SeqCst},
+    time::Duration,
+};
 
-use fencepost::{Efficiency, Locks, clock, observe::DetachedLosses};
+use fencepost::{
+    Efficiency, Locks,
+    clock::{self, Moment},
+    observe::DetachedLosses,
+};
 use fencepost_core::files::Files;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
@@ -33,6 +40,8 @@ pub(crate) struct App {
     pub(crate) warnings: Warnings,
     pub(crate) leaderships: Leaderships,
     pub(crate) losses: DetachedLosses,
+    /// Whether the stop may free leases before the end that their clients know.
+    is_hurried: AtomicBool,
     /// Has a receiver for each task of [`App::record`].
     recordings: watch::Sender<()>,
 }
@@ -58,6 +67,7 @@ impl App {
             watcher: Watcher::default(),
             warnings: Warnings::default(),
             leaderships: Leaderships::default(),
+            is_hurried: AtomicBool::new(false),
             recordings: watch::Sender::new(()),
         }
     }
@@ -86,10 +96,19 @@ impl App {
             && !self.parent_leases.are_released_at_end()
     }
 
-    /// Shortens `remaining` to the stop of the service, if leases end with this process.
-    pub(crate) fn until_stop(&self, remaining: Duration) -> Duration {
-        let stop = self.stopping.at().filter(|_| self.locks.capabilities().grants_end_with_process());
-        stop.map_or(remaining, |stop| stop.since(self.locks.clock().now()).min(remaining))
+    /// The end of the last lease that a stop has to wait for, even beyond the grace.
+    pub(crate) fn promised_until(&self) -> Option<Moment> {
+        self.session_leases.last_end().filter(|_| self.must_wait() && !self.is_hurried.load(SeqCst))
+    }
+
+    /// Lets the service stop at the end of the grace, whatever it has promised.
+    pub(crate) fn hurry(&self) {
+        self.is_hurried.store(true, SeqCst);
+    }
+
+    /// The latest end that a renewal may promise. If leases end with this process, that is the end of a stop's grace.
+    pub(crate) fn renews_until(&self) -> Moment {
+        self.stopping.at().filter(|_| self.locks.capabilities().grants_end_with_process()).unwrap_or(Moment::END)
     }
 
     /// Stops renewing the detached leases that the service keeps. They end after their TTL, or now if the store has no

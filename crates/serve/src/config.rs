@@ -11,7 +11,7 @@ use std::{
 /// The default port.
 pub(crate) const DEFAULT_PORT: u16 = 7171;
 
-/// How the service is set up. The default serves this host alone.
+/// How the service is set up. The default serves only its own user and root, on this host.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Config {
@@ -19,6 +19,8 @@ pub struct Config {
     pub listen: Listen,
     /// A file with tokens, a line each: `NAME TOKEN read|write [PREFIX]`. With it, each request needs one.
     pub tokens: Option<PathBuf>,
+    /// Whether a loopback address without tokens serves every user of this host, and requests that a proxy forwards.
+    pub no_auth: bool,
     /// The service's certificate.
     pub tls: Option<Tls>,
     /// Whether to serve other hosts without TLS, for instance behind a proxy that has it.
@@ -42,6 +44,7 @@ impl Default for Config {
         Self {
             listen: Listen::default(),
             tokens: None,
+            no_auth: false,
             tls: None,
             plaintext: false,
             grace: Duration::from_secs(10),
@@ -54,6 +57,11 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Whether the user who has opened a connection decides what it may do. For a Unix socket, its permissions do.
+    pub(crate) fn serves_only_own_user(&self) -> bool {
+        matches!(self.listen, Listen::Tcp(_)) && self.tokens.is_none() && !self.no_auth
+    }
+
     /// Fails if other hosts could use the service without a token, or read the tokens on their way.
     pub(crate) fn check(&self) -> io::Result<()> {
         let refuse = |message: String| Err(io::Error::new(io::ErrorKind::InvalidInput, message));
@@ -73,6 +81,11 @@ impl Config {
                 }
                 Ok(())
             }
+            _ if self.serves_only_own_user() && !self.hosts.is_empty() => refuse(
+                "with --host, other hosts can reach the service through a proxy, so clients must authenticate; pass a \
+                 file of tokens with --tokens FILE, or --no-auth if the proxy authenticates them"
+                    .into(),
+            ),
             _ => Ok(()),
         }
     }

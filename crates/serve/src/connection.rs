@@ -17,7 +17,13 @@ use tokio::{
     net::{TcpListener, TcpStream, UnixListener, UnixStream},
 };
 
-use crate::{auth::Access, config::Listen, os, problem::Problem};
+use crate::{
+    auth::Access,
+    config::{Config, Listen},
+    os,
+    own_user::OwnUser,
+    problem::Problem,
+};
 
 /// The system closes a connection whose other end does not confirm data for this long.
 pub(crate) const VANISHED_AFTER: Duration = Duration::from_secs(30);
@@ -25,7 +31,7 @@ pub(crate) const VANISHED_AFTER: Duration = Duration::from_secs(30);
 /// Where clients connect.
 #[derive(Debug)]
 pub(crate) enum Listener {
-    Tcp(TcpListener),
+    Tcp(TcpListener, Option<OwnUser>),
     Unix(UnixListener),
 }
 
@@ -36,7 +42,8 @@ pub(crate) enum Stream {
 }
 
 impl Listener {
-    pub(crate) async fn bind(listen: &Listen) -> io::Result<(Self, Listen)> {
+    pub(crate) async fn bind(config: &Config) -> io::Result<(Self, Listen)> {
+        let listen = &config.listen;
         let explained = |error: io::Error| io::Error::new(error.kind(), format!("cannot listen at {listen}: {error}"));
         match listen {
             Listen::Tcp(address) => {
@@ -45,7 +52,8 @@ impl Listener {
                 };
                 let listener = TcpListener::bind(address).await.map_err(advised)?;
                 let address = listener.local_addr()?;
-                Ok((Self::Tcp(listener), Listen::Tcp(address)))
+                let own_user = config.serves_only_own_user().then(|| OwnUser::of_listener(address)).transpose()?;
+                Ok((Self::Tcp(listener, own_user), Listen::Tcp(address)))
             }
             Listen::Unix(path) => {
                 // A service that was killed leaves its socket behind, which then refuses connections. Other kinds of
@@ -60,12 +68,13 @@ impl Listener {
         }
     }
 
-    pub(crate) async fn accept(&self) -> io::Result<(Stream, Peer)> {
+    pub(crate) async fn accept(&mut self) -> io::Result<(Stream, Peer)> {
         match self {
-            Self::Tcp(listener) => {
+            Self::Tcp(listener, own_user) => {
                 let (stream, from) = listener.accept().await?;
+                let is_stranger = own_user.as_mut().is_some_and(|user| !user.has_opened(&stream, from));
                 let stream = Arc::new(stream);
-                let peer = Peer { name: from.to_string().into(), socket: Some(stream.clone()) };
+                let peer = Peer { name: from.to_string().into(), is_stranger, socket: Some(stream.clone()) };
                 // It fails if the client has closed the connection already.
                 let _ = stream.set_nodelay(true);
                 peer.vanishes_within(VANISHED_AFTER);
@@ -75,7 +84,7 @@ impl Listener {
                 let (stream, _) = listener.accept().await?;
                 let pid = stream.peer_cred().ok().and_then(|peer| peer.pid());
                 let name = pid.map_or_else(|| "unix".to_owned(), |pid| format!("pid {pid}"));
-                Ok((Stream::Unix(stream), Peer { name: name.into(), socket: None }))
+                Ok((Stream::Unix(stream), Peer { name: name.into(), is_stranger: false, socket: None }))
             }
         }
     }
@@ -85,6 +94,8 @@ impl Listener {
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) name: Arc<str>,
+    /// Whether the service serves only its own user and root, and this client is neither.
+    pub(crate) is_stranger: bool,
     socket: Option<Arc<TcpStream>>,
 }
 

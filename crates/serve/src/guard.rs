@@ -1,4 +1,4 @@
-//! Checks each request before its handler runs: its host, its origin and its token.
+//! Checks each request before its handler runs: its host, its origin, and its token or else its user.
 //!
 //! # Design
 //!
@@ -14,12 +14,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use fencepost_core::secret::masked;
-use http::{HeaderValue, Method, header, uri::Authority};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, header, uri::Authority};
 
 use crate::{
     app::App,
     auth::{Access, header_text},
     config::Listen,
+    connection::Peer,
     problem::{FORBIDDEN, Problem},
 };
 
@@ -48,6 +49,9 @@ fn access(app: &App, request: &Request) -> Result<Access, Problem> {
         check_origin(host, request)?;
     }
     let path = request.uri().path();
+    if app.config.serves_only_own_user() && !is_open(path) {
+        check_user(request)?;
+    }
     let Some(tokens) = app.tokens.as_ref().filter(|_| !is_open(path)) else {
         return Ok(Access::default());
     };
@@ -61,6 +65,29 @@ fn access(app: &App, request: &Request) -> Result<Access, Problem> {
 /// Whether a page needs no token.
 pub(crate) fn is_open(path: &str) -> bool {
     OPEN.contains(&path) || path.starts_with("/problems/")
+}
+
+/// Whether a proxy has shown itself in the headers.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let is_of_proxy =
+        |name| matches!(name, "forwarded" | "via" | "x-real-ip") || str::starts_with(name, "x-forwarded-");
+    headers.keys().map(HeaderName::as_str).any(is_of_proxy)
+}
+
+fn check_user(request: &Request) -> Result<(), Problem> {
+    // A proxy's own user says nothing about its clients.
+    if is_forwarded(request.headers()) {
+        let message = "a proxy has forwarded this request, and the service has no tokens; start it with --tokens FILE, \
+                       or with --no-auth if the proxy authenticates its clients";
+        return Err(Problem::new(FORBIDDEN, message));
+    }
+    let is_stranger = request.extensions().get::<Peer>().is_none_or(|peer| peer.is_stranger);
+    if is_stranger && request.uri().path() != "/metrics" {
+        let message = "without tokens, the service serves only its own user and root; start it with --tokens FILE, or \
+                       with --no-auth if every user of its host may use the store";
+        return Err(Problem::new(FORBIDDEN, message));
+    }
+    Ok(())
 }
 
 fn check_host<'a>(ours: &[String], request: &'a Request) -> Result<&'a str, Problem> {

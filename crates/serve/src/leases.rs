@@ -234,7 +234,7 @@ impl App {
             fence: fence.map(Fence::get),
             fence_str: fence.map(|fence| fence.to_string()),
             slots: slots.to_vec(),
-            remaining_ms: millis(self.until_stop(left)),
+            remaining_ms: millis(left),
             ends_with_service: self.locks.capabilities().grants_end_with_process(),
         }
     }

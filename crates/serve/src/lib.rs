@@ -38,6 +38,7 @@ mod name_labels;
 mod names;
 mod once;
 mod os;
+mod own_user;
 mod page;
 mod parent;
 mod probes;

@@ -3,9 +3,31 @@
 #[cfg(not(unix))]
 compile_error!("the service is not available on Windows: run it on Linux or macOS");
 
+#[cfg(target_os = "linux")]
+mod socket_owners;
+
 use std::time::Duration;
 
 use tokio::net::TcpStream;
+
+#[cfg(target_os = "linux")]
+pub(crate) use self::socket_owners::SocketOwners;
+
+/// POSIX has no way to learn who owns the other end of a TCP connection.
+#[cfg(not(target_os = "linux"))]
+#[derive(Debug)]
+pub(crate) enum SocketOwners {}
+
+#[cfg(not(target_os = "linux"))]
+impl SocketOwners {
+    pub(crate) fn open() -> std::io::Result<Self> {
+        Err(std::io::ErrorKind::Unsupported.into())
+    }
+
+    pub(crate) fn user_of(&mut self, _local: std::net::SocketAddr, _remote: std::net::SocketAddr) -> Option<u32> {
+        match *self {}
+    }
+}
 
 /// Lets the system close the connection when the other host does not confirm data for this long.
 #[cfg(target_os = "linux")]

@@ -15,16 +15,13 @@ use fencepost_core::secret::masked;
 use http::{HeaderValue, Request, Version};
 use percent_encoding::percent_decode_str;
 
-use crate::names::NamedPath;
+use crate::{guard, names::NamedPath};
 
 /// The response header that carries the warning.
 pub(crate) const HEADER: &str = "fencepost-warning";
 
 const WARNING: &str = "a proxy that normalizes paths can turn one lock into two; send names in the query, as in \
                        /v1/locks/-/take?name=NAME, or let the proxy pass paths unchanged (nginx: no path in proxy_pass)";
-
-/// Headers by which proxies show themselves. By default nginx sends none, but speaks HTTP/1.0.
-const FORWARDED: [&str; 5] = ["forwarded", "via", "x-forwarded-for", "x-forwarded-prefix", "x-real-ip"];
 
 /// Logs each of the two warnings once.
 #[derive(Debug)]
@@ -43,9 +40,8 @@ impl Warnings {
     /// The value of [`HEADER`], if a proxy may have changed the name in the path, or would do so.
     pub(crate) fn check_request<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
         let sent = NamedPath::of(request)?.name;
-        let is_forwarded = || {
-            request.version() == Version::HTTP_10 || FORWARDED.iter().any(|name| request.headers().contains_key(*name))
-        };
+        // By default, nginx sends no header of its own, but speaks HTTP/1.0.
+        let is_forwarded = || request.version() == Version::HTTP_10 || guard::is_forwarded(request.headers());
         let may_be_changed = sent.contains(":/") || (sent.contains('/') && is_forwarded());
         if !may_be_changed && !is_fragile(&percent_decode_str(sent).decode_utf8_lossy()) {
             return None;

@@ -75,7 +75,8 @@ impl Service {
     ///
     /// # Errors
     /// [`InvalidInput`](io::ErrorKind::InvalidInput) if the configuration would let other hosts in without a token or
-    /// TLS, or a file in it has no valid content; the others if a file cannot be read, or the address is in use.
+    /// TLS, if the service cannot check its clients' users, or if a file has no valid content; the others if a file
+    /// cannot be read, or the address is in use.
     pub async fn bind(locks: Locks<Undecided>, config: Config) -> io::Result<Self> {
         config.check()?;
         let tokens = config.tokens.as_deref().map(Tokens::follow);
@@ -84,7 +85,7 @@ impl Service {
         });
         let tokens = tokens.transpose()?;
         let tls = tls.transpose()?;
-        let (listener, address) = Listener::bind(&config.listen).await?;
+        let (listener, address) = Listener::bind(&config).await?;
         health::recorder();
         let (stop, stopping) = Stopping::channel();
         let app = App::new(locks.for_efficiency().for_other_processes(), config, stopping, tokens);
@@ -97,13 +98,14 @@ impl Service {
     }
 
     /// Serves until `stop` completes. Then it grants nothing more, notifies its clients, and ends when they hold
-    /// nothing, at the latest after the grace. It releases all locks that would end with this process. Detached leases
-    /// in a store with TTLs stay, and the next service renews them.
+    /// nothing. Streams end after the grace, and detached leases that would end with this process get all the time
+    /// that they were promised. Those in a store with TTLs stay, and the next service renews them.
     pub async fn run(self, stop: impl Future<Output = ()>) {
         self.run_until(stop, std::future::pending()).await;
     }
 
-    /// Like [`run`](Service::run). If `at_once` completes after `stop`, the grace is over. It is not polled before.
+    /// Like [`run`](Service::run). If `at_once` completes after `stop`, the service waits no longer. It is not
+    /// polled before.
     pub async fn run_until(self, stop: impl Future<Output = ()>, at_once: impl Future<Output = ()>) {
         let app = self.app.clone();
         let announce_end = self.stop.clone();
@@ -112,7 +114,15 @@ impl Service {
             stop.await;
             let end = clock.now().after(app.config.grace);
             announce_end.send_replace(Some(end));
+            if let Some(last) = app.promised_until().filter(|last| *last > end) {
+                let seconds = last.since(clock.now()).as_secs() + 1;
+                tracing::warn!(
+                    target: "fencepost",
+                    "the service waits up to {seconds}s for detached leases, because its exit would free their locks"
+                );
+            }
             at_once.await;
+            app.hurry();
             announce_end.send_replace(Some(end.min(clock.now())));
             std::future::pending().await
         };
@@ -128,6 +138,7 @@ impl Service {
     pub async fn run_for_parent(self, stop: impl Future<Output = AtEnd>) {
         let app = self.app.clone();
         app.parent_leases.start_tracking();
+        app.hurry(); // its only client decides when it stops
         self.run(async { app.parent_leases.decide(stop.await) }).await;
     }
 
@@ -145,7 +156,7 @@ impl Service {
     }
 
     async fn accept_until_stopped(self) {
-        let Self { app, tls, listener, stop, address } = self;
+        let Self { app, tls, mut listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let router = router::router(app.clone());
         let when_full =
@@ -163,9 +174,11 @@ impl Service {
                 break;
             }
 
+            let exit_at =
+                end.map_or(Moment::END, |end| app.promised_until().unwrap_or(end).max(end).after(NOTIFY_WITHIN));
             tokio::select! {
                 Ok(()) = ends.changed() => {}
-                () = clock.sleep_until(end.map_or(Moment::END, |end| end.after(NOTIFY_WITHIN))) => break,
+                () = clock.sleep_until(exit_at) => break,
                 Some(_) = connections.join_next() => {}
                 () = app.session_leases.changed(), if end.is_some() => {}
                 accepted = listener.accept(), if connections.len() < most + spare => match accepted {

@@ -2,6 +2,11 @@
 //!
 //! The table holds each `Lease`, so the library renews it in the store. A renewal by the HTTP client only moves the
 //! lease's end in the table. When that end passes, the table drops the `Lease`, which releases the lock.
+//!
+//! # Design
+//!
+//! **A stopping service waits for the ends that it has promised**, if its exit would free the locks. Rejected: never
+//! promising more than the grace, with which a client's TTL would no longer cover its pauses.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -51,19 +56,18 @@ impl SessionLeases {
         left
     }
 
-    /// Gives the client of a lease its TTL again. `None` if the lease is not here.
-    pub(crate) fn renew(&self, owner: &Owner, now: Moment) -> Option<Result<Duration, Error>> {
+    /// Gives the client of a lease its TTL again, but extends it to `latest` at most. `None` if the lease is not here.
+    pub(crate) fn renew(&self, owner: &Owner, now: Moment, latest: Moment) -> Option<Result<Duration, Error>> {
         let mut table = self.table.lock();
         let entry = table.entries.get_mut(owner)?;
         if let Err(lost) = entry.lease.check() {
             return Some(Err(lost));
         }
-        let left = left(&entry.lease, entry.ttl);
-        let ends = now.after(left);
+        let ends = now.after(left(&entry.lease, entry.ttl)).min(latest).max(entry.ends);
         let before = std::mem::replace(&mut entry.ends, ends);
         table.due.remove(&(before, *owner));
         self.plan(&mut table, *owner, ends);
-        Some(Ok(left))
+        Some(Ok(ends.since(now)))
     }
 
     /// How long a lease lasts without a renewal by its client. `None` if it is not here.
@@ -103,6 +107,11 @@ impl SessionLeases {
     /// Completes after a lease has ended. Cancel safe.
     pub(crate) async fn changed(&self) {
         self.fewer.notified().await;
+    }
+
+    /// When the last lease ends unless its client renews it.
+    pub(crate) fn last_end(&self) -> Option<Moment> {
+        self.table.lock().due.last().map(|(ends, _)| *ends)
     }
 
     /// The number of leases.

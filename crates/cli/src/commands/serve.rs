@@ -26,16 +26,22 @@ pub(crate) struct Serve {
     /// ADDRESS:PORT or unix:PATH to listen on
     ///
     /// By default, only this host can connect. To serve other hosts, give an address such as 0.0.0.0:7171, together
-    /// with --tokens and either a certificate or --plaintext.
+    /// with --tokens and either a certificate or --plaintext. A Unix socket serves everybody who may write to it.
     #[arg(long, value_name = "WHERE", default_value_t)]
     listen: Listen,
     /// Require one of the tokens in this file
     ///
-    /// Use this whenever somebody who should not take or break locks can reach the service. The file has one line per
-    /// token, in the form NAME TOKEN read|write, optionally followed by a prefix that limits the token to the locks
-    /// whose names begin with it.
+    /// Without tokens, a TCP port serves only the service's own user and root, apart from probes and metrics. The file
+    /// has one line per token, in the form NAME TOKEN read|write, optionally followed by a prefix that limits the token
+    /// to the locks whose names begin with it.
     #[arg(long, value_name = "FILE")]
     tokens: Option<PathBuf>,
+    /// Serve every user of this host, and proxies, without tokens
+    ///
+    /// Use this only if everybody who can reach the loopback address may take and break locks, as in a pod, or behind a
+    /// proxy that authenticates its clients. Any other address still needs --tokens.
+    #[arg(long, conflicts_with = "tokens")]
+    no_auth: bool,
     /// Serve HTTPS with this certificate, in PEM format
     ///
     /// Use it with --tls-key when clients connect over a network, since their tokens could otherwise be read on the
@@ -55,13 +61,15 @@ pub(crate) struct Serve {
     /// Accept this host name in requests; can be repeated
     ///
     /// The service accepts only localhost and IP addresses by default, because otherwise any web page that you visit
-    /// could reach it. Add each name that your clients use, such as locks.example.com.
+    /// could reach it. Add each name that your clients use, such as locks.example.com. This flag needs
+    /// --tokens or --no-auth.
     #[arg(long = "host", value_name = "NAME")]
     hosts: Vec<String>,
     /// How long holders may finish at a shutdown
     ///
     /// After INT or TERM, clients that hold a lock through a stream get this much time to end their work before the
-    /// service releases it. Keep it below the time after which your service manager kills the service.
+    /// service releases it. Keep it below the time after which your service manager kills the service. A detached lease
+    /// that would end with the service, as in a directory, can delay the stop for the rest of its TTL.
     #[arg(long, value_name = "SPAN", value_parser = span, default_value = "10s")]
     grace: Duration,
     /// Report names with this prefix separately in the metrics
@@ -75,7 +83,7 @@ pub(crate) struct Serve {
     /// The clients for Node and Java use this to run a service of their own, so you rarely need it yourself. The
     /// service prints the address of a socket that only this user can reach, ignores signals, and exits when its stdin
     /// closes.
-    #[arg(long, conflicts_with_all = ["listen", "tokens", "tls_cert", "tls_key", "plaintext", "hosts", "grace"])]
+    #[arg(long, conflicts_with_all = ["listen", "tokens", "no_auth", "tls_cert", "tls_key", "plaintext", "hosts", "grace"])]
     private: bool,
 }
 
@@ -151,6 +159,7 @@ impl Serve {
         let mut config = Config::default();
         config.listen = self.listen;
         config.tokens = self.tokens;
+        config.no_auth = self.no_auth;
         config.tls = self.tls_cert.zip(self.tls_key).map(|(certificate, key)| Tls { certificate, key });
         config.plaintext = self.plaintext;
         config.hosts = self.hosts;

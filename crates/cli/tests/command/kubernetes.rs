@@ -57,18 +57,7 @@ fn the_commands_of_the_manifests_run_in_a_pod(server: &KubernetesServer) {
             start(vec!["jobs", "--check", "nightly-report"]).ended().with_code(0);
         }
     }
-
-    fs::write(account.path().join("tokens"), "prometheus 0123456789abcdef read").unwrap();
-    let manifest = include_str!("../../../../packaging/kubernetes/serve.yaml")
-        .replace("0.0.0.0:7171", "127.0.0.1:0")
-        .replace("/etc/fencepost", account.path().to_str().unwrap())
-        .replace("$(NAMESPACE)", "locks");
-    let arguments = manifest.split_once("args:\n").unwrap().1.split_once("env:\n").unwrap().0;
-    let mut service = start(arguments.lines().filter_map(|line| line.trim().strip_prefix("- ")).collect());
-    let address = service.error_with("serving locks at").rsplit(' ').next().unwrap().to_owned();
-    let scrape = "curl -sS --noproxy '*' -H 'Host: fencepost.locks.svc:7171' --oauth2-bearer 0123456789abcdef";
-    let metrics = pod.shell(&format!("{scrape} {address}/metrics")).with_code(0).stdout;
-    assert!(metrics.contains("fencepost_jobs_readable"), "{metrics}");
+    crate::packaging::scrape_the_service_of_the_manifest(&pod, start);
 }
 
 /// The plugin's exit code counts: a second one prints a good token too, and fails.

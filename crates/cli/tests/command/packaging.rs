@@ -87,3 +87,32 @@ fn all_manifests_name_the_same_store() {
         assert_eq!(stores, manifest.matches("containers:").count(), "{name}");
     }
 }
+
+#[test]
+#[ignore = "needs curl, openssl"]
+fn the_manifest_of_the_service_works_with_the_secrets_of_its_guide() {
+    let world = World::new();
+    scrape_the_service_of_the_manifest(&world, |arguments| world.start(&arguments));
+}
+
+pub(crate) fn scrape_the_service_of_the_manifest(pod: &World, start: impl Fn(Vec<&str>) -> Running) {
+    let secrets = pod.directory.path().to_str().unwrap();
+    let guide = include_str!("../../../../docs/operations/deployment.md");
+    let script = guide.split("```sh\n").find_map(|block| Some(block.split_once("\nkubectl create secret")?.0)).unwrap();
+    pod.shell(&format!("set -e; cd {secrets}\n{script}")).with_code(0);
+
+    let manifest = include_str!("../../../../packaging/kubernetes/serve.yaml")
+        .replace("0.0.0.0:7171", "127.0.0.1:0")
+        .replace("/etc/fencepost", secrets)
+        .replace("$(NAMESPACE)", "locks");
+    assert_eq!(manifest.matches("httpGet").count(), manifest.matches("scheme: HTTPS").count());
+    let arguments = manifest.split_once("args:\n").unwrap().1.split_once("env:\n").unwrap().0;
+    let mut service = start(arguments.lines().filter_map(|line| line.trim().strip_prefix("- ")).collect());
+    let address = service.error_with("serving locks at").rsplit(' ').next().unwrap().to_owned();
+
+    let curl = format!("cd {secrets}; curl -fsS --noproxy '*' --cacert tls.crt --connect-to ::{address}");
+    let scrape = format!("{curl} https://fencepost:7171/metrics");
+    assert!(pod.shell(&scrape).stderr.contains("401"));
+    let metrics = pod.shell(&format!("{scrape} --oauth2-bearer $(cut -d' ' -f2 tokens)")).with_code(0).stdout;
+    assert!(metrics.contains("fencepost_jobs_readable"), "{metrics}");
+}

@@ -52,6 +52,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("sudo apt install", "installs a server of the system"),
     ("[stores]", "is a file of the host; the tests named `configuration` read such files"),
     ("=$DATABASE_URL", "needs an application; the tests named `connecting` use such URLs"),
+    ("groupadd", "changes the host; the test of the service's unit starts it with such a token file"),
     ("kubectl", "needs Kubernetes"),
     ("COPY --from", "needs Docker"),
     ("aws configure", "needs an account at AWS"),
@@ -180,6 +181,9 @@ fn the_unit_of_the_service_starts_it() {
     let socket = world.directory.path().join("systemd");
     let systemd = UnixDatagram::bind(&socket).unwrap();
     systemd.set_read_timeout(Some(LONG)).unwrap();
+    let tokens = world.directory.path().join("tokens");
+    fs::write(&tokens, "admin 0123456789abcdef write\n").unwrap();
+    let command = command.replace("/etc/fencepost/tokens", tokens.to_str().unwrap());
     let mut command = world.command(&command.replace(":7171", ":0").split(' ').collect::<Vec<_>>());
     let _service = Running::of(command.env("NOTIFY_SOCKET", socket));
     let mut notice = [0; 7];

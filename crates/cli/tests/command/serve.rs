@@ -99,6 +99,36 @@ fn other_hosts_are_not_let_in_by_accident() {
     assert!(refused.code == 64 && refused.stderr.contains("--tokens"), "{}", refused.stderr);
 }
 
+#[test]
+#[ignore = "needs root, curl"]
+fn without_tokens_a_port_serves_only_its_own_user_and_root() {
+    const OWN: u32 = 4001;
+    const OTHER: u32 = 4002;
+    let as_user = |user: u32| format!("setpriv --reuid {user} --regid {user} --clear-groups");
+    for flag in ["", "--no-auth"] {
+        let world = World::on("memory:users".into());
+        // The descriptor works even if the user may not enter the program's directory.
+        let serve = format!("exec {} /proc/self/fd/3 serve --listen 127.0.0.1:0 {flag} 3<$FENCEPOST", as_user(OWN));
+        let running = Running::of(world.program("sh", &["-c", &serve]).env("FENCEPOST_CONFIG", "/dev/null"));
+        let service = Service::of(world, running);
+        let status = |user, method, path| {
+            let curl = "curl -qs --noproxy '*' -o /dev/null -w '%{http_code}'";
+            service
+                .world
+                .shell(&format!("{} {curl} -X {method} http://{}{path}", as_user(user), service.address))
+                .stdout
+        };
+
+        assert_eq!([status(OWN, "POST", "/v1/locks/a/take"), status(0, "POST", "/v1/locks/b/take")], ["201"; 2]);
+        for path in ["/healthz", "/readyz", "/metrics"] {
+            assert_eq!(status(OTHER, "GET", path), "200", "{path}");
+        }
+        for (method, path) in [("GET", "/v1/jobs"), ("GET", "/v1/locks"), ("POST", "/v1/locks/a/break")] {
+            assert_eq!(status(OTHER, method, path), if flag.is_empty() { "403" } else { "200" }, "{flag} {path}");
+        }
+    }
+}
+
 /// Without files, the service could neither renew the leases that it has nor answer a probe.
 #[test]
 #[ignore = "needs curl"]

@@ -38,7 +38,7 @@ impl App {
         if labels::max_hold_of(&holder).is_some() {
             self.losses.note_limit(owner, asked_at.after(self.may_be_held(&holder)));
         }
-        let remaining = match self.session_leases.renew(owner, self.now()) {
+        let remaining = match self.session_leases.renew(owner, self.now(), self.renews_until()) {
             Some(remaining) => remaining?,
             None => self.renew_in_store(name, owner, &holder, asked_at).await?,
         };

@@ -141,6 +141,37 @@ fn other_hosts_are_served_only_with_tokens_and_tls_or_explicit_plaintext() {
     };
     assert!(refusal(&|_| {}).contains("--tokens"));
     assert!(refusal(&|config| config.tokens = Some("/tokens".into())).contains("--plaintext"));
+    assert!(refusal(&|config| config.no_auth = true).contains("--tokens"));
+    let behind_a_proxy = refusal(&|config| {
+        config.listen = Listen::Tcp("127.0.0.1:0".parse().unwrap());
+        config.hosts = vec!["locks.example.com".into()];
+    });
+    assert!(behind_a_proxy.contains("--tokens") && behind_a_proxy.contains("--no-auth"), "{behind_a_proxy}");
+}
+
+#[test]
+fn a_forwarded_request_needs_tokens_unless_the_proxy_authenticates() {
+    let world = World::new();
+    let trusting = World::set_up(None, |config| (config.no_auth, config.hosts) = (true, vec!["locks.example".into()]));
+    for header in ["X-Forwarded-For: 10.0.0.5", "X-Forwarded-Proto: https", "Forwarded: for=10.0.0.5", "Via: 1.1 a"] {
+        for path in ["/v1/locks", "/metrics"] {
+            let refused = world.ask("GET", path, &[header], "");
+            assert!(refused.status == 403 && refused.body.contains("--tokens"), "{header}: {refused:?}");
+            assert_eq!(trusting.ask("GET", path, &[header, "Host: locks.example"], "").status, 200);
+        }
+        assert_eq!(world.ask("GET", "/readyz", &[header], "").status, 200);
+    }
+}
+
+/// Java connects to an IPv4 address through an IPv6 socket.
+#[test]
+#[ignore = "needs user namespaces"]
+fn the_own_user_is_recognised_on_every_kind_of_loopback_address() {
+    for (listen, connect) in [("[::1]:0", "::1"), ("127.0.0.1:0", "::ffff:127.0.0.1"), ("127.0.0.2:0", "127.0.0.2")] {
+        let mut world = World::set_up(None, |config| config.listen = Listen::Tcp(listen.parse().unwrap()));
+        world.address.set_ip(connect.parse().unwrap());
+        assert_eq!(world.get("/v1/locks").status, 200, "{connect}");
+    }
 }
 
 /// A client that sends half a request, and one that never reads, do not keep others from their locks.

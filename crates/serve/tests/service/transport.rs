@@ -34,7 +34,7 @@ fn a_unix_socket_serves_those_who_may_open_it() {
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let service = runtime.spawn(service.run(async { drop(stopped.await) }));
     let mut connection = UnixStream::connect(&path).unwrap();
-    connection.write_all(b"POST /v1/locks/a/take HTTP/1.0\r\nHost: any\r\n\r\n").unwrap();
+    connection.write_all(b"POST /v1/locks/a/take HTTP/1.0\r\nHost: any\r\nVia: 1.1 proxy\r\n\r\n").unwrap();
     let mut answer = String::new();
     connection.read_to_string(&mut answer).unwrap();
     assert!(answer.contains(" 201 "), "{answer}");
@@ -103,17 +103,36 @@ fn it_waits_for_them_too_while_it_moves_to_a_store_with_ttls() {
 
 #[test]
 #[ignore = "timed"]
-fn after_its_grace_it_leaves_a_detached_lease_to_the_ttl_of_the_new_store() {
+fn in_a_hurry_it_leaves_a_detached_lease_to_the_ttl_of_the_new_store() {
     let old = tempfile::tempdir().unwrap();
     let store = format!("file:{}?moving_to=memory:left", old.path().display());
     let mut world = World::set_up(Some(&store), |config| config.grace = Duration::from_millis(100));
     assert_eq!(world.post("/v1/locks/a/take", r#"{"ttl": "1m"}"#).status, 201);
     let stopped = world.stop();
+    world.hurry();
     let held = world.runtime.block_on(async {
         stopped.await.unwrap();
         fencepost::Locks::open("memory:left").await.unwrap().store().inspect(None).await.unwrap()
     });
     assert_eq!(held.len(), 1);
+}
+
+#[test]
+#[ignore = "timed"]
+fn a_stop_frees_no_lease_before_its_promised_end_and_extends_none_beyond_the_grace() {
+    let mut world = World::set_up(None, |config| config.grace = Duration::from_millis(100));
+    let asked = Instant::now();
+    let lease = world.post("/v1/locks/a/take", r#"{"ttl": "4s"}"#).json();
+    let promised = Duration::from_millis(lease["remaining_ms"].as_u64().unwrap());
+    let stopped = world.stop();
+    eventually(|| world.get("/readyz").status == 503);
+    thread::sleep(Duration::from_secs(2));
+    let renewed = world.post("/v1/locks/a/renew", &json!({ "owner": lease["owner"] }).to_string()).json();
+    assert!(renewed["remaining_ms"].as_u64().unwrap() <= 2000, "{renewed}");
+
+    assert!(world.runtime.block_on(world.locks.lock("a").wait(LONG).attempt()).unwrap().acquired().is_some());
+    assert!(asked.elapsed() >= promised, "{:?}", asked.elapsed());
+    world.runtime.block_on(stopped).unwrap();
 }
 
 fn waits_for_detached_leases(store: Option<&str>) {
@@ -127,7 +146,8 @@ fn waits_for_detached_leases(store: Option<&str>) {
     let mine = json!({ "owner": lease["owner"] }).to_string();
     for operation in ["renew", "check"] {
         let answer = world.post(&format!("/v1/locks/a/{operation}"), &mine).json();
-        assert!(answer["remaining_ms"].as_u64().unwrap() <= 10_000, "it ends with the grace: {answer}");
+        let remaining = answer["remaining_ms"].as_u64().unwrap();
+        assert!((40_000..60_000).contains(&remaining), "it is neither shortened nor extended: {answer}");
     }
     assert_eq!(world.post("/v1/locks/a/release", &mine).status, 204);
     world.runtime.block_on(stopped).unwrap();

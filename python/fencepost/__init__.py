@@ -109,5 +109,5 @@ def open(
 
 
 def migrate(url: str = "default", *, password: str | Callable[[], str] | None = None) -> None:
-    """Create the tables that a PostgreSQL store needs, or upgrade them. For other stores it does nothing."""
+    """Create the tables that a PostgreSQL or MySQL store needs, or upgrade them. Other stores need nothing."""
     run(_native.migrate(url, password))

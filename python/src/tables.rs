@@ -11,7 +11,7 @@ use pyo3::prelude::*;
 
 use crate::{call::Call, errors, password::Password};
 
-/// Creates the tables that a PostgreSQL store needs, or upgrades them. Other stores need nothing.
+/// Creates the tables that a PostgreSQL or MySQL store needs, or upgrades them. Other stores need nothing.
 #[pyfunction]
 pub(crate) fn migrate(url: String, password: Option<Password>) -> Call {
     Call::new(async move {
@@ -27,6 +27,10 @@ pub(crate) fn migrate(url: String, password: Option<Password>) -> Call {
         #[cfg(feature = "postgres")]
         if fencepost_postgres::SCHEME.names.contains(&url.scheme()) {
             return fencepost_postgres::migrate_url(url).await.map(drop);
+        }
+        #[cfg(feature = "mysql")]
+        if fencepost_mysql::SCHEME.names.contains(&url.scheme()) {
+            return fencepost_mysql::migrate_url(url).await.map(drop);
         }
         if registry::capabilities_of(&url).is_none() {
             return Err(registry::no_store_for(url.scheme()));

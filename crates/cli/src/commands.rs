@@ -19,7 +19,7 @@ mod jobs;
 mod lab;
 mod ls;
 mod man;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 mod migrate;
 mod observe;
 mod once;
@@ -232,12 +232,12 @@ pub(crate) enum Subcommand {
     /// fails, or if the store does not meet --need.
     #[command(after_help = "Example: fencepost --store redis://10.0.0.5 doctor --need correctness")]
     Doctor(doctor::Doctor),
-    #[cfg(feature = "postgres")]
-    /// Create or upgrade Fencepost's tables and functions in a PostgreSQL database
+    #[cfg(any(feature = "postgres", feature = "mysql"))]
+    /// Create or upgrade Fencepost's tables in a PostgreSQL or MySQL database
     ///
-    /// `migrate` changes nothing if they are already up to date. It needs a role that may create the schema, unless the
-    /// schema exists. With --print, it prints the SQL instead of running it, and the end of that SQL lists the
-    /// permissions that a role needs in order to use locks.
+    /// `migrate` changes nothing if they are already up to date. Otherwise it needs the permission to create tables, and
+    /// on PostgreSQL to create their schema, unless that exists. With --print, it prints the SQL instead of running it.
+    /// On PostgreSQL, the end of that SQL lists the permissions that a role needs in order to use locks.
     #[command(after_help = "Example: fencepost --store postgres://admin@10.0.0.5/shop migrate")]
     Migrate(migrate::Migrate),
     #[cfg(feature = "postgres")]
@@ -349,7 +349,7 @@ impl Subcommand {
             Self::Prune(args) => prune::prune(global, &args),
             Self::Advise(args) => advise::advise(global, &args),
             Self::Doctor(args) => doctor::doctor(global, &args),
-            #[cfg(feature = "postgres")]
+            #[cfg(any(feature = "postgres", feature = "mysql"))]
             Self::Migrate(args) => migrate::migrate(global, &args),
             #[cfg(feature = "postgres")]
             Self::FenceTable(args) => fence_table::fence_table(global, &args),

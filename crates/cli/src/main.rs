@@ -16,7 +16,7 @@ mod acquiring;
 mod arguments;
 mod command_line;
 mod commands;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 mod database;
 mod listing;
 mod os;

@@ -6,7 +6,7 @@ use fencepost_postgres::fenced::{FencedTable, fence_table_url};
 
 use crate::{
     arguments::Global,
-    database,
+    database::Database,
     output::{exit::Ending, stdout},
     runtime,
 };
@@ -72,11 +72,11 @@ impl FenceTable {
 /// Makes a table reject writes with an older fence, or prints the SQL for that.
 pub(crate) fn fence_table(global: &Global, args: &FenceTable) -> Ending {
     runtime::run(global, async {
-        if let Some(url) = global.configured_store()?.map(StoreUrl::parse).transpose()?
-            && matches!(url.scheme(), "mysql" | "mariadb")
-        {
-            return fence_mysql_table(url, args).await;
-        }
+        let url = match Database::named(global, args.print)? {
+            Database::Postgres(url) => url,
+            #[cfg(feature = "mysql")]
+            Database::Mysql(url) => return fence_mysql_table(url, args).await,
+        };
 
         let table = FencedTable::new(&args.table)?.column(&args.column)?;
         let strict = args.lock.iter().try_fold(table.strict(), |strict, lock| strict.lock(lock))?;
@@ -89,7 +89,6 @@ pub(crate) fn fence_table(global: &Global, args: &FenceTable) -> Ending {
             }));
         }
 
-        let url = database::url(global, false)?;
         match args.change() {
             Change::Basic => fence_table_url(url, &table).await?,
             Change::Strict => strict.install(url).await?,
@@ -118,11 +117,6 @@ async fn fence_mysql_table(url: StoreUrl, args: &FenceTable) -> Result<Ending, E
         Change::Removal => strict.remove(url).await?,
     }
     Ok(fenced(args))
-}
-
-#[cfg(not(feature = "mysql"))]
-async fn fence_mysql_table(_: StoreUrl, _: &FenceTable) -> Result<Ending, Ending> {
-    Err(Ending::usage("this build cannot fence a table of MySQL; build it with `--features mysql`"))
 }
 
 fn fenced(args: &FenceTable) -> Ending {

@@ -6,6 +6,26 @@ use serde_json::{Value, json};
 use crate::world::{World, nobodys_address};
 
 #[test]
+#[ignore = "needs MariaDB"]
+fn locks_need_the_tables_of_migrate_or_of_its_printed_sql() {
+    let server = MysqlServer::start();
+    server.sql("CREATE DATABASE shop");
+    let world = World::on(server.url().replace("/test", "/shop"));
+    let run = ["run", "x", "--", "true"];
+    let missing = world.finish(&run).with_code(78).stderr;
+    assert!(missing.contains("fencepost migrate"), "{missing}");
+    for expected in ["are created", "are up to date"] {
+        let message = world.finish(&["migrate"]).with_code(0).stderr;
+        assert!(message.contains(expected), "{message}");
+    }
+    world.finish(&run).with_code(0);
+
+    let printed = world.finish(&["migrate", "--print"]).with_code(0).stdout;
+    server.sql(&format!("DROP DATABASE shop; CREATE DATABASE shop; USE shop;\n{printed}"));
+    world.finish(&run).with_code(0);
+}
+
+#[test]
 #[ignore = "needs MySQL"]
 fn the_doctor_does_not_call_good_what_it_cannot_see() {
     let server = MysqlServer::start_oracle(&["innodb_flush_log_at_trx_commit=1"]);

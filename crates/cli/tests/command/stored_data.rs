@@ -41,6 +41,7 @@ fn in_redis() {
 #[ignore = "needs MariaDB"]
 fn in_mysql() {
     let server = MysqlServer::start();
+    server.sql("DROP TABLE fencepost_locks, fencepost_cells");
     plant("mysql", |sql| drop(server.sql(&sql[0].replace('\\', "\\\\"))));
     assert_opens(&World::on(server.url()), ALL_KINDS, LAST_FENCE);
 }

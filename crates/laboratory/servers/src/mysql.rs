@@ -1,4 +1,5 @@
-//! Servers of MariaDB and of MySQL. With the variable `MYSQLD`, that program of MySQL stands in for MariaDB too.
+//! Servers of MariaDB and of MySQL. With the variable `MYSQLD`, that program of MySQL stands in for MariaDB too. With
+//! `MARIADB_BASE`, MariaDB comes from that folder instead of `/usr`.
 
 use std::{
     env, fs, io,
@@ -8,6 +9,7 @@ use std::{
     sync::Arc,
 };
 
+use rustix::process::geteuid;
 use tempfile::TempDir;
 
 use crate::{
@@ -29,7 +31,10 @@ const SETTINGS: &[&str] = &[
     "max_connections=300",
 ];
 
-/// A server with the user `root`, who needs no password, and the database `test`.
+/// A link to the store's own file.
+const TABLES: &str = include_str!("mysql_tables.sql");
+
+/// A server with the user `root`, who needs no password, and the database `test` with Fencepost's tables.
 #[derive(Debug)]
 pub struct MysqlServer {
     /// The program of MySQL, or `None` for MariaDB.
@@ -98,6 +103,10 @@ impl MysqlServer {
                 "mariadbd does not start: {}",
                 server.log()
             );
+            if up && !settings.iter().any(|setting| setting.replace('-', "_") == "innodb_read_only=ON") {
+                // A replica has tables of its own, so they stay out of the binary log.
+                server.sql(&format!("SET sql_log_bin = 0;\n{TABLES}"));
+            }
             up.then_some(server)
         })
     }
@@ -124,6 +133,11 @@ impl MysqlServer {
     pub fn restore(&self, backup: &Path) -> io::Result<()> {
         fs::remove_dir_all(&self.data)?;
         fs::rename(backup, &self.data)
+    }
+
+    /// Creates another database with Fencepost's tables.
+    pub fn create_database(&self, name: &str) {
+        self.sql(&format!("CREATE DATABASE {name}; USE {name};\n{TABLES}"));
     }
 
     controls!();
@@ -161,7 +175,7 @@ impl MysqlServer {
 
     /// The server's program: that of MariaDB, or what the variable `MYSQLD` names.
     pub fn program() -> PathBuf {
-        stand_in().unwrap_or_else(|| mariadbd().into())
+        stand_in().unwrap_or_else(mariadbd)
     }
 }
 
@@ -169,22 +183,44 @@ fn stand_in() -> Option<PathBuf> {
     env::var_os("MYSQLD").map(PathBuf::from)
 }
 
+fn other_mariadb() -> Option<PathBuf> {
+    env::var_os("MARIADB_BASE").map(PathBuf::from)
+}
+
 /// Systems differ in the server's folder, and only root's `PATH` may name it.
-fn mariadbd() -> &'static str {
-    if Path::new("/usr/bin/mariadbd").exists() { "/usr/bin/mariadbd" } else { "/usr/sbin/mariadbd" }
+fn mariadbd() -> PathBuf {
+    match other_mariadb() {
+        Some(base) => base.join("sbin/mariadbd"),
+        None if Path::new("/usr/bin/mariadbd").exists() => "/usr/bin/mariadbd".into(),
+        None => "/usr/sbin/mariadbd".into(),
+    }
+}
+
+/// Returns the command for a program of MariaDB, with its first options.
+fn mariadb_program(path: &Path) -> Command {
+    let Some(base) = other_mariadb() else {
+        let mut program = unprivileged_program(path);
+        program.arg("--no-defaults");
+        return program;
+    };
+    // That folder may be one that `nobody` cannot read.
+    let mut program = Command::new(path);
+    program.arg("--no-defaults").arg(format!("--basedir={}", base.display()));
+    program.args(geteuid().is_root().then_some("--user=root"));
+    program
 }
 
 /// Returns the command that runs the server on this data directory.
 fn program(oracle: Option<&Path>, data: &Path) -> Command {
-    let mut program = oracle.map_or_else(|| unprivileged_program(mariadbd()), Command::new);
-    program.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
+    let mut program = oracle.map_or_else(|| mariadb_program(&mariadbd()), Command::new);
+    if oracle.is_some() {
+        // The plugins may be in a folder that `nobody` cannot read. Unless root starts the server, it ignores `--user`.
+        program.args(["--no-defaults", "--user=root", "--mysqlx=OFF", "--innodb-redo-log-capacity=8M"]);
+    }
+    program.arg(format!("--datadir={}", data.display()));
     program.env("TMPDIR", own_temporary_directory(data));
     // No client uses the socket, but its default path belongs to the system's own server.
     program.arg(format!("--socket={}", data.join("socket").display()));
-    if oracle.is_some() {
-        // The plugins may be in a folder that `nobody` cannot read. Unless root starts the server, it ignores `--user`.
-        program.args(["--user=root", "--mysqlx=OFF", "--innodb-redo-log-capacity=8M"]);
-    }
     program
 }
 
@@ -194,8 +230,9 @@ fn install(oracle: Option<&Path>, data: &Path) {
         run(program(oracle, data).arg("--initialize-insecure"));
         fs::remove_file(data.join("auto.cnf")).expect("the server wrote its UUID"); // a replica needs one of its own
     } else {
-        let mut install = unprivileged_program("mariadb-install-db");
-        install.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
+        let folder = other_mariadb().map(|base| base.join("bin")).unwrap_or_default();
+        let mut install = mariadb_program(&folder.join("mariadb-install-db"));
+        install.arg(format!("--datadir={}", data.display()));
         install.args(["--auth-root-authentication-method=normal", "--skip-test-db", "--innodb-log-file-size=8M"]);
         run(install.arg("--skip-name-resolve").env("TMPDIR", own_temporary_directory(data)));
     }

@@ -32,7 +32,6 @@ use crate::{
     receipt::{self, Answer},
     room::{Connections, Room},
     session::Session,
-    statements::TABLES,
 };
 
 /// How long a client in `mode=session` keeps a connection that does not answer, since its grants end with it.
@@ -99,7 +98,7 @@ impl Connection {
             if !session.is_established.load(Relaxed) && receipt::is_change(statement.text()) {
                 boxed(self.establish(&session)).await.map_err(Failure::not_applied)?;
             }
-            self.send_to_tables(&session, statement, delivery, trail).await
+            self.send_on(&session, statement, delivery, trail).await
         };
         exchange::call(self, None, delivery, trail, attempt).await
     }
@@ -138,7 +137,7 @@ impl Connection {
     /// Begins an epoch on a server that has become the primary. Several tasks and clients can do so at once.
     async fn establish(&self, session: &Arc<Session>) -> Result<(), Failure> {
         let begin = self.epoch.lock().begin_next(&session.server.identity);
-        match self.send_to_tables(session, &begin.into(), Delivery::Repeatable, &Trail::default()).await {
+        match self.send_on(session, &begin.into(), Delivery::Repeatable, &Trail::default()).await {
             // A user may take locks without permissions for cells.
             Err(failure) if failure.kind != ErrorKind::PermissionDenied => return Err(failure),
             _ => self.remember(&Epoch::of(self.set_up(session, epoch::READ).await)?),
@@ -151,30 +150,6 @@ impl Connection {
         let mut known = self.epoch.lock();
         if found.number > known.number || found.primary == known.primary {
             known.clone_from(found);
-        }
-    }
-
-    /// Creates the tables if they are missing.
-    async fn send_to_tables(
-        &self,
-        session: &Arc<Session>,
-        statement: &Statement,
-        delivery: Delivery,
-        trail: &Trail,
-    ) -> Result<Answer, Failure> {
-        match self.send_on(session, statement, delivery, trail).await {
-            Err(missing) if missing.cause == Cause::NoTable && statement.text().contains(" fencepost_") => {
-                // `fencepost_cells` is created last. If it exists, `fencepost_locks` was renamed, perhaps with locks
-                // that are held.
-                let last = self.set_up(session, "SELECT 1 FROM fencepost_cells LIMIT 0").await;
-                if last.is_err_and(|failure| failure.cause == Cause::NoTable) {
-                    for table in TABLES.split_terminator(";\n") {
-                        self.set_up(session, table).await?;
-                    }
-                }
-                self.send_on(session, statement, delivery, trail).await
-            }
-            answer => answer,
         }
     }
 

@@ -143,8 +143,8 @@ async fn permissions(client: &Client) -> Result<Finding, Failure> {
                 return Ok(Finding::ok("rights", "this user may not change Fencepost's tables")
                     .matters(Severity::Unusable, "this user cannot take, renew or release locks")
                     .change(
-                        "`GRANT SELECT, INSERT, UPDATE` on `fencepost_locks` and `fencepost_cells`; if they are missing, create them \
-                         as docs/stores/mysql.md says",
+                        "`GRANT SELECT, INSERT, UPDATE` on `fencepost_locks` and `fencepost_cells`; if they are missing, run \
+                         `fencepost migrate` first",
                     ));
             }
             Err(failure) => return Err(failure),

@@ -25,7 +25,7 @@ pub(crate) enum Cause {
     Broken,
     /// The reply belongs to another statement: end the connection. Earlier replies are in doubt too, so do not repeat.
     Mismatch,
-    /// The tables are missing: create them.
+    /// A table is missing.
     NoTable,
     /// The column or the trigger is there already.
     Exists,
@@ -71,6 +71,15 @@ pub(crate) fn deposed(address: &str) -> Failure {
         "{address} is a former primary or its replica, and lacks the locks of the current one"
     ))
     .advise("let it replicate from the current primary; if that one is gone for good, restart this client")
+}
+
+pub(crate) fn no_tables() -> Failure {
+    Failure::misconfigured("a table is missing in this database")
+        .advise(
+            "run `fencepost migrate --store URL` to create Fencepost's tables; if they were dropped, stop all clients \
+             first, and if one was renamed, rename it back",
+        )
+        .because(Cause::NoTable)
 }
 
 pub(crate) fn mismatch() -> Failure {
@@ -196,9 +205,7 @@ fn by_number(answer: &ServerError) -> Failure {
         1049 => Failure::misconfigured(format!("MySQL: {}", message()))
             .advise("create the database, or correct its name in the URL"),
         1046 => Failure::misconfigured("the URL names no database").advise("write mysql://USER@HOST/DATABASE"),
-        1146 => Failure::misconfigured(format!("a table is missing in this database: {}", message()))
-            .advise("if it was renamed, rename it back; else create it with the SQL in docs/stores/mysql.md")
-            .because(Cause::NoTable),
+        1146 => no_tables().quoting(message()),
         1060 | 1359 => Failure::misconfigured(message()).because(Cause::Exists),
         1644 if answer.state == "45FP4" => Failure::misconfigured(format!("the table is not fenced: {}", message())),
         1449 => Failure::misconfigured(format!("a procedure or trigger has lost its account: {}", message())).advise(

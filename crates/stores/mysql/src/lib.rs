@@ -1,7 +1,7 @@
 //! Locks in a MySQL or MariaDB database, which you open with `mysql://USER@HOST/DATABASE`.
 //!
 //! A lock is a row with a lease and a fence, so this store is safe **for correctness**. The [`fenced`] module makes
-//! your own tables check the fences.
+//! your own tables check the fences. Create the store's tables once, with [`migrate_url`] or `fencepost migrate`.
 //!
 //! # What to expect
 //!
@@ -45,6 +45,7 @@ mod listener;
 mod listing;
 mod liveness_lock;
 mod login;
+mod migrate;
 mod os;
 mod pause;
 mod places;
@@ -75,8 +76,11 @@ use fencepost_core::{
     tls,
 };
 
-pub use crate::store::{capabilities, session_capabilities};
 use crate::{config::MysqlConfig, store::MysqlStore};
+pub use crate::{
+    migrate::{Migrated, migrate_url, script},
+    store::{capabilities, session_capabilities},
+};
 
 /// For `fencepost bench` and for the tests of other crates.
 #[doc(hidden)]

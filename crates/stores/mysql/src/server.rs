@@ -6,7 +6,7 @@ use mysql_async::Conn;
 
 use crate::{
     epoch::{self, Epoch},
-    failure::{self, Failure},
+    failure::{self, Cause, Failure},
     receipt::{Binlog, column, exchange},
 };
 
@@ -49,6 +49,7 @@ pub(crate) struct Server {
     pub(crate) limits_user: bool,
     pub(crate) binlog: Binlog,
     pub(crate) epoch: Epoch,
+    pub(crate) lacks_tables: bool,
 }
 
 impl Server {
@@ -86,6 +87,7 @@ impl Server {
             ["", id, _] | [id, ..] => id.to_owned(),
         };
 
+        let epoch = send(epoch::READ.to_owned()).await;
         Ok(Self {
             address: address.to_owned(),
             identity,
@@ -99,7 +101,8 @@ impl Server {
                 ("ON", "STATEMENT") => Binlog::Statements,
                 _ => Binlog::Rows,
             },
-            epoch: Epoch::of(send(epoch::READ.to_owned()).await)?,
+            lacks_tables: epoch.as_ref().is_err_and(|failure| failure.cause == Cause::NoTable),
+            epoch: Epoch::of(epoch)?,
         })
     }
 

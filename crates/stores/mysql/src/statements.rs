@@ -33,9 +33,6 @@ use crate::{
     receipt::{self, Row, column},
 };
 
-/// Creates the tables.
-pub(crate) const TABLES: &str = include_str!("sql/tables.sql");
-
 /// Microseconds since 1970.
 pub(crate) const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 

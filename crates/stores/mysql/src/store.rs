@@ -26,7 +26,7 @@ use crate::{
     config::{Mode, MysqlConfig},
     diagnosis,
     excerpt::Excerpts,
-    failure::{Failure, STORE},
+    failure::{self, Failure, STORE},
     listener, listing, pruning, release, renewal, session,
 };
 
@@ -59,7 +59,7 @@ pub fn session_capabilities() -> Capabilities {
 }
 
 impl MysqlStore {
-    /// Connects to the primary. If Fencepost's tables are missing, the first lock creates them.
+    /// Connects to the primary, which must have Fencepost's tables.
     pub(crate) async fn open(
         config: &MysqlConfig,
         namespace: &Namespace,
@@ -67,6 +67,10 @@ impl MysqlStore {
     ) -> Result<Self, Error> {
         let client = Client::new(config, namespace, clock)?;
         let session = client.connection.session().await.map_err(|failure| failure.error(Operation::Open, None))?;
+        if session.server.lacks_tables {
+            client.close();
+            return Err(failure::no_tables().error(Operation::Open, None));
+        }
         if let Some(liveness) = session.liveness {
             task::spawn(listener::listen(client.clone(), liveness));
         }

@@ -56,7 +56,8 @@ impl Servers {
 
 fn mysql() -> MysqlServer {
     let server = MysqlServer::start();
-    server.sql("CREATE DATABASE shop; CREATE USER app; GRANT ALL ON shop.* TO app");
+    server.create_database("shop");
+    server.sql("CREATE USER app; GRANT ALL ON shop.* TO app");
     server
 }
 

@@ -50,7 +50,7 @@ pub(super) async fn has_lost_definer(connection: &Connection, script: &Script<'_
     // Only a write runs a trigger. This one has no fence, so ours rejects it before it touches a row. The user's triggers
     // would run first, and a rollback cannot undo all that they do, such as a write to a MyISAM table.
     let earlier = format!("SELECT 1 {} AND {USERS_TRIGGER}", triggers_of(script.table));
-    // Without the comment, the connection would take this for a change of a lock, and create the tables of a store.
+    // Without the comment, the connection would take this for a change of a lock, which needs the tables of a store.
     let (table, column) = (quoted(script.table), quoted(script.column));
     let insert = format!("/* trial */ INSERT IGNORE INTO {table} ({column}) VALUES (0)");
     let obstacle = if connection.call(earlier).await?.rows.is_empty() {

@@ -43,7 +43,6 @@ async fn the_doctor_sees_what_a_failover_can_lose() {
 async fn the_doctor_sees_replicas_of_mariadb_without_a_right() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL shows replicas only to a user with PROCESS");
-    let _with_tables = client(&server).await;
     server.sql("CREATE USER app; GRANT SELECT, INSERT, UPDATE ON test.* TO app");
     let app = open(&server.url().replace("root@", "app@")).await.unwrap();
     let becomes = async |severity: Severity, words: &str| {
@@ -91,7 +90,7 @@ async fn the_doctor_sees_a_second_server_that_takes_writes() {
 async fn a_table_without_its_primary_key_is_reported() {
     let server = MysqlServer::start();
     let store = client(&server).await;
-    take(&store, "creates the tables", TTL).await;
+    take(&store, "first", TTL).await;
     assert!(store.diagnose().await.unwrap().iter().all(|finding| finding.check != "tables"));
     server.sql("ALTER TABLE test.fencepost_locks DROP PRIMARY KEY");
     says(&store.diagnose().await.unwrap(), "tables", Severity::Unusable, "no primary key");
@@ -102,7 +101,7 @@ on_both_servers!(the_doctor_sees_a_full_server_and_an_old_snapshot);
 async fn the_doctor_sees_a_full_server_and_an_old_snapshot(start: Start) {
     let server = start(&["max_connections=20", "default-time-zone=+05:30"]);
     let store = client(&server).await;
-    take(&store, "creates the tables", TTL).await;
+    take(&store, "first", TTL).await;
     says(&store.diagnose().await.unwrap(), "connections", Severity::Ok, "of 20 connections are in use");
 
     server.sql("CREATE USER app WITH MAX_USER_CONNECTIONS 1; GRANT ALL ON test.* TO app");

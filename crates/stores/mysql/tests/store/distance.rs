@@ -135,7 +135,7 @@ async fn r1_a_renewal_passes_the_claims_of_its_client() {
 async fn c2_the_wait_behind_other_statements_is_no_timeout() {
     let server = MysqlServer::start();
     let (store, network) = far_client(&server, "timeout=1s").await;
-    take(&store, "the tables", TTL).await;
+    take(&store, "first", TTL).await;
     network.set(Condition::SlowReplies(ms(20)));
     let claims: Vec<_> = (0..100).map(|number| claim(&number.to_string(), TTL)).collect();
     join_all(claims.iter().map(|claim| granted(&store, claim))).await;

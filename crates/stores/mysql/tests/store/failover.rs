@@ -79,7 +79,7 @@ async fn no_client_uses_a_deposed_primary_until_it_has_caught_up() {
 #[ignore = "needs MySQL"]
 async fn the_doctor_passes_no_server_that_it_cannot_judge() {
     let [primary, replica] = MysqlServer::start_pair(&[]);
-    take(&client(&primary).await, "creates the tables", TTL).await;
+    take(&client(&primary).await, "first", TTL).await;
     primary.sql("CREATE USER app; GRANT SELECT, INSERT, UPDATE ON test.* TO app");
     let findings = async |server: &MysqlServer| {
         open(&server.url().replace("root@", "app@")).await.unwrap().diagnose().await.unwrap()

@@ -31,6 +31,7 @@ mod diagnosis;
 mod distance;
 mod failover;
 mod fenced;
+mod migrating;
 mod prepared;
 mod primaries;
 mod proxies;

@@ -22,14 +22,14 @@ async fn the_client_finds_the_server_that_takes_writes() {
     let both = format!("mysql://root@{},{}/test", replica.address(), primary.address());
     let store = open(&both).await.unwrap();
     granted(&store, &claim("x", TTL)).await;
-    assert!(replica.sql("SHOW TABLES").is_empty());
+    assert!(replica.sql("SELECT name FROM fencepost_locks").is_empty());
 
     // A planned failover: the two change places.
     primary.sql("SET GLOBAL read_only = ON; SET GLOBAL read_only = OFF");
     replica.sql("SET GLOBAL read_only = OFF");
     primary.kill();
     granted(&store, &claim("x", TTL)).await;
-    assert_eq!(replica.sql("SHOW TABLES").len(), 2);
+    assert_eq!(replica.sql("SELECT name FROM fencepost_locks"), ["x"]);
 
     // Back again. The former primary keeps its connections, and the client only waits for a cell.
     primary.launch();
@@ -62,7 +62,7 @@ async fn a_former_primary_confirms_no_holder() {
 async fn the_client_leaves_a_server_that_refuses_its_writes() {
     let first = MysqlServer::start();
     let second = MysqlServer::start();
-    take(&client(&first).await, "the tables", TTL).await;
+    take(&client(&first).await, "first", TTL).await;
     first.sql("SET GLOBAL TRANSACTION READ ONLY");
     let store = open(&format!("mysql://root@{},{}/test", first.address(), second.address())).await.unwrap();
     take(&store, "x", TTL).await;
@@ -81,7 +81,7 @@ async fn c4_a_server_whose_engine_is_read_only_is_a_wrong_setting() {
 async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL has other names for these settings");
-    take(&client(&server).await, "creates the tables", TTL).await;
+    take(&client(&server).await, "first", TTL).await;
     let store = open(&format!("{}?timeout=200ms", server.url())).await.unwrap();
     server.sql("SET GLOBAL rpl_semi_sync_master_timeout = 1000000, GLOBAL rpl_semi_sync_master_enabled = ON");
     for number in 0..15 {
@@ -101,7 +101,7 @@ async fn a_missing_replica_does_not_make_a_client_use_up_the_connections() {
 async fn a_repeated_change_of_a_cell_waits_for_the_replica_too() {
     let server = MysqlServer::start_with(&["log-bin=binlog", "server-id=1", "binlog-format=ROW"]);
     assert!(server.sql("SELECT VERSION()")[0].contains("MariaDB"), "MySQL has other names for these settings");
-    take(&client(&server).await, "creates the tables", TTL).await;
+    take(&client(&server).await, "first", TTL).await;
     let store = open(&format!("{}?timeout=500ms", server.url())).await.unwrap();
     server.sql("SET GLOBAL rpl_semi_sync_master_timeout = 1000000, GLOBAL rpl_semi_sync_master_enabled = ON");
     let cells = store.cells().unwrap();

@@ -143,7 +143,7 @@ struct Proxy {
 }
 
 async fn behind_proxy(server: &MysqlServer) -> (Arc<dyn Store>, Arc<Mutex<Proxy>>) {
-    passed(&client(server).await, &claim("creates the tables", TTL)).await;
+    passed(&client(server).await, &claim("first", TTL)).await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("mysql://root@{}/test?sslmode=disable", listener.local_addr().unwrap());
     let proxy = Arc::<Mutex<Proxy>>::default();

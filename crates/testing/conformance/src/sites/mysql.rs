@@ -60,8 +60,6 @@ impl Hosted for MysqlSite {
                 drop(self.server.sql(&format!("DELETE FROM fencepost_locks WHERE {}", self.row(name))));
             }
             Tampering::PlantForeign(name) => {
-                // The table may not be there yet.
-                drop(crate::steps::store(self).await.inspect(None).await);
                 self.server.sql(&format!(
                     "REPLACE INTO fencepost_locks (namespace, name, version, served, fence, others) \
                          VALUES ('{}', '{name}', 1, 1, 1, 'foreign')",

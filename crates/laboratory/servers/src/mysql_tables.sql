@@ -1,0 +1,1 @@
+../../../stores/mysql/src/sql/tables.sql

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Union
+from typing import Any, Literal, Union
 
 from fencepost import _native
 from fencepost._advisory import Request, outside_transaction
@@ -145,12 +145,18 @@ def fenced(
 
 
 def install_statements(
-    dialect: str, table: str, *, column: str = "fence", key: Sequence[str] = ("id",), lock: str | None = None
+    dialect: str,
+    table: str,
+    *,
+    column: str = "fence",
+    key: Sequence[str] = ("id",),
+    lock: str | Literal[False] | None = None,
 ) -> list[str]:
     """Return the SQL of `fencepost fence-table --strict`. Execute each statement without parameters.
 
     `dialect` is "postgresql", "mysql" or "mariadb". The last two need the columns of the primary key as `key`.
-    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks.
+    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks, until
+    you pass `lock=False`. Without `lock`, PostgreSQL keeps that name, and the SQL for MySQL fails if there is one.
     """
     return _statements(dialect, table, column, key, lock).install
 
@@ -160,16 +166,19 @@ def removal_statements(dialect: str, table: str, *, column: str = "fence") -> li
     return _statements(dialect, table, column, ["id"], None).removal
 
 
-def _statements(dialect: str, table: str, column: str, key: Sequence[str], lock: str | None) -> _native.Statements:
+def _statements(
+    dialect: str, table: str, column: str, key: Sequence[str], lock: str | Literal[False] | None
+) -> _native.Statements:
     feature = "mysql" if is_mysql(dialect) else "postgres"
     if not hasattr(_native, f"strict_{feature}_table"):
         raise Unsupported(
             f"this build lacks the SQL of strict tables for {dialect}; install the package again, and add "
             f"`{feature}` to `--config-settings features=…`"
         )
+    pattern = None if lock is False else lock
     if feature == "mysql":
-        return _native.strict_mysql_table(table, column, key, lock)
-    return _native.strict_postgres_table(table, column, lock)
+        return _native.strict_mysql_table(table, column, key, pattern, removes_lock=lock is False)
+    return _native.strict_postgres_table(table, column, pattern, removes_lock=lock is False)
 
 
 def _mysql_methods(connection: Any, database: Connected, block: Block) -> dict[str, Callable[..., object]]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Union
+from typing import TYPE_CHECKING, Any, Literal, Union
 
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, class_mapper, scoped_session
@@ -180,12 +180,18 @@ async def bypass_async(
 
 
 def fence_table(
-    op: Any, table: str, *, column: str = "fence", key: Sequence[str] = ("id",), lock: str | None = None
+    op: Any,
+    table: str,
+    *,
+    column: str = "fence",
+    key: Sequence[str] = ("id",),
+    lock: str | Literal[False] | None = None,
 ) -> None:
     """In an Alembic migration, make a table reject every write without a current fence.
 
     On MySQL, pass the columns of the primary key as `key`. If `lock` names each row's lock by its columns, as in
-    "accounts/{id}", the table also rejects writes under any other lock. On SQLite, this only logs a warning.
+    "accounts/{id}", the table also rejects writes under any other lock, until you pass `lock=False`. On SQLite, this
+    only logs a warning.
     """
     dialect = _dialect(op)
     if dialect == "sqlite":

@@ -48,33 +48,35 @@ pub(crate) struct Statements {
 
 #[cfg(feature = "postgres")]
 #[pyfunction]
-#[pyo3(signature = (table, column, lock = None))]
 pub(crate) fn strict_postgres_table(
     py: Python<'_>,
     table: &str,
     column: &str,
     lock: Option<&str>,
+    removes_lock: bool,
 ) -> PyResult<Statements> {
     let table = fencepost_postgres::fenced::FencedTable::new(table)
         .and_then(|table| lock.into_iter().try_fold(table.column(column)?.strict(), |table, lock| table.lock(lock)))
         .map_err(|error| errors::raised(py, &error))?;
+    let table = if removes_lock { table.without_lock() } else { table };
     Ok(Statements { install: table.install_statements(), removal: table.removal_statements() })
 }
 
 #[cfg(feature = "mysql")]
 #[pyfunction]
-#[pyo3(signature = (table, column, key, lock = None))]
 pub(crate) fn strict_mysql_table(
     py: Python<'_>,
     table: &str,
     column: &str,
     key: Vec<String>,
     lock: Option<&str>,
+    removes_lock: bool,
 ) -> PyResult<Statements> {
     let table = fencepost_mysql::fenced::FencedTable::new(table)
         .and_then(|table| table.column(column)?.strict().key(&key))
         .and_then(|table| lock.into_iter().try_fold(table, |table, lock| table.lock(lock)))
         .map_err(|error| errors::raised(py, &error))?;
+    let table = if removes_lock { table.without_lock() } else { table };
     Ok(Statements { install: table.install_statements(), removal: table.removal_statements() })
 }
 

@@ -103,6 +103,8 @@ def test_a_check_finds_a_migration_that_changes_a_fenced_key(install: Callable[.
         (["primary key"], BypassFences(wider), FenceTable("Order")),
         (["primary key"], migrations.RenameModel("Order", "Cart"), migrations.RenameField("Cart", "id", "number")),
         (["lock's name"], migrations.RenameField("Order", "shop", "store")),
+        (["lock's name"], FenceTable("Order"), migrations.RenameField("Order", "shop", "store")),
+        ([], FenceTable("Order", lock=False), migrations.RenameField("Order", "shop", "store")),
         ([], migrations.AlterField("Order", "id", models.AutoField(primary_key=True, verbose_name="number"))),
         ([], UnfenceTable("Order"), wider, FenceTable("Order")),
         ([], wider, UnfenceTable("Order"), FenceTable("Order")),

@@ -147,6 +147,24 @@ def test_a_table_with_declared_locks_rejects_a_fence_without_a_name(shop: Shop, 
     assert shop.total() == 2
 
 
+def test_a_later_migration_removes_a_declared_lock_only_on_request(shop: Shop) -> None:
+    def migrate(**options: Any) -> None:
+        with shop.engine.begin() as connection:
+            fencepost.sqlalchemy.fence_table(Operations(MigrationContext.configure(connection)), "orders", **options)
+
+    call = "CALL" if shop.is_mysql else "SELECT"
+    under_another_lock = [f"{call} fencepost_add_fence('other', 1)", "UPDATE orders SET total = 1"]
+    migrate(lock="orders/{id}")
+    with pytest.raises(sa.exc.DBAPIError, match="lock=False") if shop.is_mysql else contextlib.nullcontext():
+        migrate()
+    with pytest.raises((psycopg.Error, pymysql.Error), match="orders/42"):
+        shop.execute(*under_another_lock)
+
+    migrate(lock=False)
+    shop.execute(*under_another_lock)
+    assert shop.total() == 1
+
+
 @pytest.mark.parametrize("shop", ["mysql", ORACLE_MYSQL], indirect=True)
 def test_a_binary_key_is_hexadecimal_in_a_declared_lock(shop: Shop, fencepost_store: MemoryStore) -> None:
     key = bytes(range(240, 256))

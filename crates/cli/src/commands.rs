@@ -11,7 +11,7 @@ mod completions;
 mod cron;
 mod doctor;
 mod elect;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "postgres", feature = "mysql"))]
 mod fence_table;
 mod forget_job;
 mod jobs;
@@ -240,12 +240,12 @@ pub(crate) enum Subcommand {
     /// On PostgreSQL, the end of that SQL lists the permissions that a role needs in order to use locks.
     #[command(after_help = "Example: fencepost --store postgres://admin@10.0.0.5/shop migrate")]
     Migrate(migrate::Migrate),
-    #[cfg(feature = "postgres")]
+    #[cfg(any(feature = "postgres", feature = "mysql"))]
     /// Make a PostgreSQL or MySQL table reject writes that carry an older fence
     ///
-    /// `fence-table` adds a column that holds the newest fence of each row, and triggers that check it. With --strict,
-    /// every transaction that writes to the table must first call `fencepost_add_fence(LOCK, FENCE)`. Without --strict,
-    /// the table only checks an UPDATE that sets the column, and lets all other writes through.
+    /// `fence-table --strict` adds a column that holds the newest fence of each row, and triggers that check it. Every
+    /// transaction that writes to the table must then first call `fencepost_add_fence(LOCK, FENCE)`. Run it again after
+    /// each change of the table's schema.
     #[command(after_help = "Example: fencepost --store postgres://admin@10.0.0.5/shop fence-table --strict orders")]
     FenceTable(fence_table::FenceTable),
     #[cfg(feature = "serve")]
@@ -351,7 +351,7 @@ impl Subcommand {
             Self::Doctor(args) => doctor::doctor(global, &args),
             #[cfg(any(feature = "postgres", feature = "mysql"))]
             Self::Migrate(args) => migrate::migrate(global, &args),
-            #[cfg(feature = "postgres")]
+            #[cfg(any(feature = "postgres", feature = "mysql"))]
             Self::FenceTable(args) => fence_table::fence_table(global, &args),
             #[cfg(feature = "serve")]
             Self::Serve(args) => serve::serve(global, args),

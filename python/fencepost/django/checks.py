@@ -84,7 +84,8 @@ def _replay() -> tuple[Any, dict[_Model, _Fence]]:
                     model = (app, operation.model_name.lower())
                     # The tombstones keep their first key, also if the triggers are made again.
                     first = fences.get(model) or _Fence(_key(state, model), set(), f"{app}.{name}")
-                    fences[model] = first._replace(lock_columns=set(re.findall(r"\{(.*?)\}", operation.lock or "")))
+                    named = set(re.findall(r"\{(.*?)\}", operation.lock or ""))
+                    fences[model] = first if operation.lock is None else first._replace(lock_columns=named)
                 elif isinstance(operation, UnfenceTable):
                     fences.pop((app, operation.model_name.lower()), None)
                 elif isinstance(operation, migrations.RenameModel) and (app, operation.old_name_lower) in fences:

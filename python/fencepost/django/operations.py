@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import re
 from collections.abc import Callable, Iterator
-from typing import Any
+from typing import Any, Literal
 
 from django.db.migrations.operations.base import Operation
 
@@ -17,7 +17,7 @@ _WRITE = re.compile(r"(\s|--.*\n|/\*.*?\*/)*(INSERT|UPDATE|DELETE|REPLACE|MERGE|
 
 
 class _TableOperation(Operation):  # type: ignore[misc]
-    def __init__(self, model_name: str, column: str = "fence", *, lock: str | None = None) -> None:
+    def __init__(self, model_name: str, column: str = "fence", *, lock: str | Literal[False] | None = None) -> None:
         self.model_name = model_name
         self.column = column
         self.lock = lock
@@ -42,7 +42,8 @@ class _TableOperation(Operation):  # type: ignore[misc]
 class FenceTable(_TableOperation):
     """Makes a model's table reject each write without a current fence. It also upgrades a fenced table.
 
-    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks.
+    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks, until
+    another `FenceTable` has `lock=False`.
     """
 
     def describe(self) -> str:

@@ -1,8 +1,12 @@
-//! `fencepost fence-table`: makes a table reject writes with an older fence.
+//! `fencepost fence-table`: makes a table reject writes with an older fence or with none.
+//!
+//! # Design
+//!
+//! **Only `--strict` makes a table strict.** From then on the table rejects every writer that sets no fence. Rejected:
+//! making that the default, since an old deployment script would then stop the writers of a live table.
 
 use clap::Args;
 use fencepost::url::StoreUrl;
-use fencepost_postgres::fenced::{FencedTable, fence_table_url};
 
 use crate::{
     arguments::Global,
@@ -21,18 +25,23 @@ pub(crate) struct FenceTable {
     /// else.
     #[arg(long, value_name = "NAME", default_value = "fence")]
     pub(crate) column: String,
-    /// Reject writes that carry no fence (recommended)
+    /// Make the table strict, if it is not yet
     ///
-    /// Without this flag, a program that forgets the fence can still write. With it, every transaction must first call
-    /// `fencepost_add_fence(LOCK, FENCE)`, so prepare all writers of the table before you turn it on.
+    /// Every transaction must then call `fencepost_add_fence(LOCK, FENCE)` before it writes, so prepare all writers of
+    /// the table first. Without this flag, `fence-table` only refreshes a table that is already strict.
     #[arg(long)]
     pub(crate) strict: bool,
     /// Name each row's lock, such as 'accounts/{id}'
     ///
     /// With this pattern, a strict table also rejects a change that is made under another row's lock. The name in
-    /// braces is a column of the table.
+    /// braces is a column of the table. The table keeps its pattern until you give another one or --no-lock.
     #[arg(long, value_name = "PATTERN", requires = "strict", conflicts_with = "remove")]
     pub(crate) lock: Option<String>,
+    /// Remove the pattern of an earlier --lock
+    ///
+    /// The table then accepts changes under other locks again.
+    #[arg(long, requires = "strict", conflicts_with_all = ["lock", "remove"])]
+    pub(crate) no_lock: bool,
     /// With --strict, undo an earlier --strict
     ///
     /// `fence-table --strict --remove TABLE` drops the triggers and the saved fences of deleted rows. The column stays,
@@ -47,93 +56,81 @@ pub(crate) struct FenceTable {
     pub(crate) key: Vec<String>,
     /// Print the SQL instead of running it
     ///
-    /// Use this to review the change, or to put it into a migration of your own. It works without --store.
+    /// Use this to review the change, or to put it into a migration of your own. It needs --strict, because it does not
+    /// connect, and so cannot tell whether the table is strict already. Without --store, it prints the SQL for PostgreSQL.
     #[arg(long)]
     pub(crate) print: bool,
 }
 
-/// What `fence-table` does to the table.
-enum Change {
-    Basic,
-    Strict,
-    Removal,
-}
-
-impl FenceTable {
-    fn change(&self) -> Change {
-        match (self.strict, self.remove) {
-            (_, true) => Change::Removal,
-            (true, false) => Change::Strict,
-            (false, false) => Change::Basic,
+/// Does the work for the `StrictTable` of either store. They have the same methods, but no trait in common.
+macro_rules! change {
+    ($table:expr, $url:expr, $args:expr, $script:expr) => {{
+        let table = match &$args.lock {
+            Some(lock) => $table.lock(lock)?,
+            None if $args.no_lock => $table.without_lock(),
+            None => $table,
+        };
+        if $args.print {
+            let statements = if $args.remove { table.removal_statements() } else { table.install_statements() };
+            return Ok(stdout::print(&$script(statements)));
         }
-    }
+
+        if $args.remove {
+            table.remove($url).await?;
+        } else if $args.strict || table.is_installed($url.clone()).await? {
+            table.install($url).await?;
+        } else {
+            return Err(needs_strict($args, &format!("there is no strict table {} to refresh", $args.table)));
+        }
+        Ok(changed($args))
+    }};
 }
 
-/// Makes a table reject writes with an older fence, or prints the SQL for that.
+/// Makes a table strict, or prints the SQL for that.
 pub(crate) fn fence_table(global: &Global, args: &FenceTable) -> Ending {
     runtime::run(global, async {
-        let url = match Database::named(global, args.print)? {
-            Database::Postgres(url) => url,
+        if args.print && !args.strict {
+            return Err(needs_strict(args, "--print cannot see whether the table is strict already"));
+        }
+        match Database::named(global, args.print)? {
+            #[cfg(feature = "postgres")]
+            Database::Postgres(url) => in_postgres(url, args).await,
             #[cfg(feature = "mysql")]
-            Database::Mysql(url) => return fence_mysql_table(url, args).await,
-        };
-
-        let table = FencedTable::new(&args.table)?.column(&args.column)?;
-        let strict = args.lock.iter().try_fold(table.strict(), |strict, lock| strict.lock(lock))?;
-        if args.print {
-            let script = |statements: Vec<String>| statements.join(";\n") + ";\n";
-            return Ok(stdout::print(&match args.change() {
-                Change::Basic => table.script(),
-                Change::Strict => script(strict.install_statements()),
-                Change::Removal => script(strict.removal_statements()),
-            }));
+            Database::Mysql(url) => in_mysql(url, args).await,
         }
-
-        match args.change() {
-            Change::Basic => fence_table_url(url, &table).await?,
-            Change::Strict => strict.install(url).await?,
-            Change::Removal => strict.remove(url).await?,
-        }
-        Ok(fenced(args))
     })
 }
 
-#[cfg(feature = "mysql")]
-async fn fence_mysql_table(url: StoreUrl, args: &FenceTable) -> Result<Ending, Ending> {
-    let table = fencepost_mysql::fenced::FencedTable::new(&args.table)?.column(&args.column)?;
-    let strict = args.lock.iter().try_fold(table.strict().key(&args.key)?, |strict, lock| strict.lock(lock))?;
-    if args.print {
-        let script =
-            |statements: Vec<String>| format!("DELIMITER //\n{} //\nDELIMITER ;\n", statements.join(" //\n\n"));
-        return Ok(stdout::print(&match args.change() {
-            Change::Basic => table.script(),
-            Change::Strict => script(strict.install_statements()),
-            Change::Removal => script(strict.removal_statements()),
-        }));
-    }
-    match args.change() {
-        Change::Basic => fencepost_mysql::fenced::fence_table_url(url, &table).await?,
-        Change::Strict => strict.install(url).await?,
-        Change::Removal => strict.remove(url).await?,
-    }
-    Ok(fenced(args))
+#[cfg(feature = "postgres")]
+async fn in_postgres(url: StoreUrl, args: &FenceTable) -> Result<Ending, Ending> {
+    let table = fencepost_postgres::fenced::FencedTable::new(&args.table)?.column(&args.column)?.strict();
+    let script = |statements: Vec<String>| statements.join(";\n") + ";\n";
+    change!(table, url, args, script)
 }
 
-fn fenced(args: &FenceTable) -> Ending {
-    let state = match args.change() {
-        Change::Basic => {
-            "rejects writes with an older fence from now on; use --strict to also check statements that leave out the \
-             fence column, as an ORM's do"
-        }
-        Change::Strict => {
-            "rejects writes with an older fence or without one from now on; call \
-                           fencepost_add_fence(LOCK, FENCE) in each transaction, and run this again after each \
-                           change of the table's schema"
-        }
-        Change::Removal => {
-            "is not strict any more; a table that was strict now has no check at all, even if it had one before \
-             --strict; to reject stale writes, run `fence-table` again"
-        }
+#[cfg(feature = "mysql")]
+async fn in_mysql(url: StoreUrl, args: &FenceTable) -> Result<Ending, Ending> {
+    let table =
+        fencepost_mysql::fenced::FencedTable::new(&args.table)?.column(&args.column)?.strict().key(&args.key)?;
+    let script = |statements: Vec<String>| format!("DELIMITER //\n{} //\nDELIMITER ;\n", statements.join(" //\n\n"));
+    change!(table, url, args, script)
+}
+
+fn needs_strict(args: &FenceTable, reason: &str) -> Ending {
+    Ending::usage(format!(
+        "{reason}, so nothing is changed; once every writer of {} calls fencepost_add_fence(LOCK, FENCE), add --strict, \
+         which rejects all other writes",
+        args.table
+    ))
+}
+
+fn changed(args: &FenceTable) -> Ending {
+    let state = if args.remove {
+        "is not strict any more; a table that was strict now has no check at all; to reject stale writes, run \
+         `fence-table --strict` again"
+    } else {
+        "rejects writes with an older fence or without one from now on; call fencepost_add_fence(LOCK, FENCE) in each \
+         transaction, and run this again after each change of the table's schema"
     };
     Ending::done().saying(format!("the table {} {state}", args.table))
 }

@@ -82,10 +82,11 @@ fn an_unreachable_host_may_be_the_new_primary() {
 
 #[test]
 #[ignore = "needs MariaDB"]
-fn fence_table_warns_when_it_removes_a_declared_lock() {
+fn fence_table_neither_tightens_nor_loosens_a_table_unasked() {
     let server = MysqlServer::start();
-    server.sql("CREATE TABLE orders (id INT PRIMARY KEY)");
-    crate::postgres::warns_only_of_a_removed_lock(&World::on(server.url()));
+    server.sql("CREATE TABLE orders (id INT PRIMARY KEY); INSERT INTO orders VALUES (1)");
+    server.sql(include_str!("../../../stores/mysql/tests/store/basic_0_1_9.sql"));
+    crate::postgres::changes_only_what_is_asked(&World::on(server.url()), "CALL", |sql| server.try_sql(sql).map(drop));
 }
 
 #[test]

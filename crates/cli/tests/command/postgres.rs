@@ -55,27 +55,25 @@ fn a_fenced_table_refuses_the_fence_of_an_earlier_run() {
     server.sql("postgres", "CREATE TABLE orders (id integer, state text); INSERT INTO orders VALUES (1, 'new')");
     let world = World::on(server.url("postgres"));
     assert_eq!(world.finish(&["migrate"]).code, 0);
-    let printed = world.finish(&["fence-table", "orders", "--print"]).stdout;
-    assert!(printed.contains("CREATE TRIGGER"), "{printed}");
-    world.finish(&["fence-table", "orders"]).with_code(0);
+    assert_eq!(world.finish(&["fence-table", "--strict", "nowhere"]).code, 78);
+    assert!(world.finish(&["fence-table", "--strict", "orders"]).stderr.contains("no primary key"));
+    server.sql("postgres", "ALTER TABLE orders ADD PRIMARY KEY (id)");
+    server.sql("postgres", &world.finish(&["fence-table", "--strict", "orders", "--print"]).stdout);
+
     let fence =
         || world.finish(&["run", "orders/1", "--", "sh", "-c", "echo $FENCEPOST_FENCE"]).stdout.trim().to_owned();
     let old = fence();
     let new = fence();
-    let write = |fence: &str| server.try_sql("postgres", &format!("UPDATE orders SET state = 'x', fence = {fence}"));
+    let write = |fence: &str| {
+        server.try_sql(
+            "postgres",
+            &format!("SELECT fencepost_add_fence('orders/1', {fence}); UPDATE orders SET state = 'x'"),
+        )
+    };
     write(&new).unwrap();
     assert!(write(&old).unwrap_err().contains("stale"));
-    assert_eq!(world.finish(&["fence-table", "nowhere"]).code, 78);
-    server.sql("postgres", "CREATE TABLE gardens (fence text)");
-    for (table, warns) in [("gardens", true), ("orders", false)] {
-        let message = world.finish(&["fence-table", table]).with_code(0).stderr;
-        assert_eq!(message.contains("holds text"), warns, "{message}");
-    }
 
     let unfenced = || server.try_sql("postgres", "UPDATE orders SET state = 'y'");
-    assert!(world.finish(&["fence-table", "--strict", "orders"]).stderr.contains("no primary key"));
-    server.sql("postgres", "ALTER TABLE orders ADD PRIMARY KEY (id)");
-    server.sql("postgres", &world.finish(&["fence-table", "--strict", "orders", "--print"]).stdout);
     assert!(unfenced().unwrap_err().contains("no fence is set"));
     let message = world.finish(&["fence-table", "--strict", "--remove", "orders"]).with_code(0).stderr;
     assert!(message.contains("no check at all"), "{message}");
@@ -194,20 +192,40 @@ fn a_server_without_a_free_connection_is_asked_until_the_wait_timeout_ends() {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn fence_table_warns_when_it_removes_a_declared_lock() {
+fn fence_table_neither_tightens_nor_loosens_a_table_unasked() {
     let server = PostgresServer::start();
-    server.sql("postgres", "CREATE TABLE orders (id integer PRIMARY KEY)");
-    warns_only_of_a_removed_lock(&World::on(server.url("postgres")));
+    server.sql("postgres", "CREATE TABLE orders (id integer PRIMARY KEY); INSERT INTO orders VALUES (1)");
+    server.sql("postgres", include_str!("../../../stores/postgres/tests/store/basic_0_1_9.sql"));
+    changes_only_what_is_asked(&World::on(server.url("postgres")), "SELECT", |sql| {
+        server.try_sql("postgres", sql).map(drop)
+    });
 }
 
-/// The store has a table `orders` with the key `id`.
-pub(crate) fn warns_only_of_a_removed_lock(world: &World) {
-    let declared: &[&str] = &["fence-table", "--strict", "orders", "--lock", "orders/{id}"];
-    let plain = &declared[..3];
-    for (arguments, warns) in [(plain, false), (declared, false), (declared, false), (plain, true), (plain, false)] {
-        let message = world.finish(arguments).with_code(0).stderr;
-        assert_eq!(message.contains("had a declared lock"), warns, "{arguments:?}: {message}");
+/// The store has a table `orders` with the row 1 and the weaker trigger of old releases. `call` calls a routine.
+pub(crate) fn changes_only_what_is_asked(world: &World, call: &str, sql: impl Fn(&str) -> Result<(), String>) {
+    let fence_table = |options: &[&str]| world.finish(&[&["fence-table", "orders"], options].concat());
+    for options in [&[][..], &["--print"]] {
+        let refused = fence_table(options).with_code(64);
+        assert!(refused.stderr.contains("add --strict") && refused.stdout.is_empty(), "{}", refused.stderr);
     }
+    sql("UPDATE orders SET fence = 5").expect("its writers go on");
+    assert!(sql("UPDATE orders SET fence = 4").unwrap_err().contains("stale"), "its trigger stays");
+
+    let write_under =
+        |lock| sql(&format!("BEGIN; {call} fencepost_add_fence('{lock}', 9); UPDATE orders SET id = 1; ROLLBACK"));
+    fence_table(&["--strict", "--lock", "orders/{id}"]).with_code(0);
+    for options in [&[][..], &["--strict"]] {
+        sql(if call == "CALL" { "DROP PROCEDURE fencepost_add_fence" } else { "DROP FUNCTION fencepost_add_fence" })
+            .unwrap();
+        fence_table(options).with_code(0);
+        write_under("orders/1").expect("the table is refreshed");
+        assert!(write_under("other").unwrap_err().contains("orders/1"), "{options:?}");
+    }
+    fence_table(&["--print"]).with_code(64);
+    fence_table(&["--column", "second"]).with_code(64);
+
+    fence_table(&["--strict", "--no-lock"]).with_code(0);
+    write_under("other").unwrap();
 }
 
 #[test]
@@ -219,7 +237,7 @@ fn fence_table_names_a_busy_table_as_the_cause() {
     World::on(server.url("postgres")).finish(&["fence-table", "--strict", "orders"]).with_code(0);
     server.sql("postgres", "BEGIN; TABLE orders; PREPARE TRANSACTION 'reader'");
     world.finish(&["fence-table", "--strict", "orders"]).with_code(0); // it is up to date, and needs no lock
-    for options in [&[][..], &["--strict", "--lock", "orders/{id}"], &["--strict", "--remove"]] {
+    for options in [&["--strict", "--lock", "orders/{id}"][..], &["--strict", "--remove"]] {
         let message = world.finish(&[&["fence-table", "orders"][..], options].concat()).with_code(69).stderr;
         assert!(message.contains("another transaction uses the table"), "{options:?}: {message}");
     }

@@ -96,8 +96,10 @@ impl Resource {
             Self::Object(object) => checked(object.advance(fence).await).map(text),
             Self::Redis(redis) => checked(FencedKeys::on(redis).advance("x", fence).await).map(text),
             Self::Row { client, id } => {
-                let row = table().advance(client, "id = $2", &[id], fence).await.map_err(stale)?;
-                Ok(row.get("content"))
+                client.batch_execute(&format!("BEGIN; SELECT fencepost_advance('x', {fence})")).await.unwrap();
+                let row = table().advance(client, "id = $2", &[id], fence).await;
+                client.batch_execute("COMMIT").await.unwrap();
+                Ok(row.map_err(stale)?.get("content"))
             }
             Self::Http(address) => fenced_http::get(address, fence).await,
         }
@@ -111,8 +113,9 @@ impl Resource {
             Self::Object(object) => checked(object.replace(fence, bytes).await),
             Self::Redis(redis) => checked(FencedKeys::on(redis).call("x", fence, "SET", bytes).await),
             Self::Row { client, id } => {
-                let write = "UPDATE resources SET content = $1, fence = $2 WHERE id = $3";
-                let written = client.execute(write, &[&content, &(fence.get() as i64), id]).await;
+                client.batch_execute(&format!("BEGIN; SELECT fencepost_add_fence('x', {fence})")).await.unwrap();
+                let written = client.execute("UPDATE resources SET content = $1 WHERE id = $2", &[&content, id]).await;
+                client.batch_execute("COMMIT").await.unwrap();
                 assert_eq!(written.map_err(|error| stale(rows::Refused::of(error)))?, 1);
                 Ok(())
             }
@@ -300,8 +303,8 @@ fn f1_a_redis_key_refuses_what_is_late_and_loses_nothing() {
 fn f1_a_row_in_postgres_refuses_what_is_late_and_loses_nothing() {
     let database = Database::new();
     database.sql("CREATE TABLE resources (id bigint PRIMARY KEY, content text NOT NULL)");
-    database.sql(&table().script());
     database.sql("INSERT INTO resources VALUES (1, ''), (2, '')");
+    database.sql(&table().strict().install_statements().join(";"));
     let [one, two] = [1, 2].map(|id| Place::Row { url: database.url(), id });
     tokio::runtime::Runtime::new().unwrap().block_on(refuses_what_is_late(one));
     loses_nothing(&two);

@@ -27,8 +27,6 @@ pub(crate) enum Cause {
     Mismatch,
     /// A table is missing.
     NoTable,
-    /// The column or the trigger is there already.
-    Exists,
     /// Another statement changed the row at the same time: look again.
     Conflict,
     /// Another transaction has locked the row.
@@ -206,7 +204,6 @@ fn by_number(answer: &ServerError) -> Failure {
             .advise("create the database, or correct its name in the URL"),
         1046 => Failure::misconfigured("the URL names no database").advise("write mysql://USER@HOST/DATABASE"),
         1146 => no_tables().quoting(message()),
-        1060 | 1359 => Failure::misconfigured(message()).because(Cause::Exists),
         1644 if answer.state == "45FP4" => Failure::misconfigured(format!("the table is not fenced: {}", message())),
         1449 => Failure::misconfigured(format!("a procedure or trigger has lost its account: {}", message())).advise(
             "create that account again, or hand its objects over as docs/reference/strict-tables.md#change-the-account says",

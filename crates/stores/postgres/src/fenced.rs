@@ -1,45 +1,28 @@
 //! Makes your own tables reject writes from a holder that has lost its lock.
 //!
-//! A fenced table has a column with the newest fence that each row has seen. Prefer a [`StrictTable`], whose triggers
+//! A fenced table has a column with the newest fence that each row has seen. The triggers of a [`StrictTable`]
 //! check every write against it, whichever driver or ORM sends it.
-//!
-//! # The basic trigger
-//!
-//! [`fence_table_url`] installs a simpler trigger, which only rejects an update that would lower the fence, so every update
-//! has to set the column, as in `UPDATE orders SET …, fence = $1 WHERE id = $2`. A new holder first
-//! [advances](FencedTable::advance) the row to its fence, which shuts out earlier holders, before it reads anything.
-//!
-//! That trigger lets a stale holder through if its statement leaves the column out. It doesn't check a `DELETE` either,
-//! so add `AND fence <= $1` to the condition.
 
 mod strict;
 
 use std::fmt;
 
 use fencepost_core::{
-    clock::BootClock,
     error::{Error, ErrorKind, Operation},
     fence::{Fence, clock::doubt},
-    url::StoreUrl,
 };
-use tokio_postgres::{GenericClient, Row, error::SqlState, types::Type};
+use tokio_postgres::{GenericClient, Row, error::SqlState};
 
 use self::strict::quoted;
 pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
-use crate::{
-    config::PostgresConfig,
-    connection::Connection,
-    failure::{self, Cause, Failure},
-    session::Parameter,
-};
+use crate::session::Parameter;
 
 /// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.
 pub const STALE_FENCE: &str = "FP002";
 
 /// Describes one of your tables, and the column in which its rows keep their fences.
 ///
-/// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result, or pass it to
-/// [`fence_table_url`] for the basic trigger.
+/// Creating one changes nothing in the database. Call [`strict`](Self::strict) and install the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FencedTable {
     schema: Option<String>,
@@ -85,19 +68,7 @@ impl FencedTable {
 
     /// Returns a [`StrictTable`] for the same table and column, whose triggers check every insert, update and delete.
     pub fn strict(&self) -> StrictTable {
-        StrictTable { table: self.qualified(&self.table), column: self.column.clone(), lock: None }
-    }
-
-    /// Returns the SQL that adds the column and the basic trigger, for your own migration tool. It is safe to repeat.
-    /// Unlike [`fence_table_url`], it adds no trigger to tables that inherit from this one.
-    pub fn script(&self) -> String {
-        format!(
-            include_str!("sql/fence_table.sql"),
-            function = self.qualified("fencepost_refuse_stale_fence"),
-            table = self.qualified(&self.table),
-            column = quoted(&self.column),
-            argument = format_args!("'{}'", self.column.replace('\'', "''")),
-        )
+        StrictTable { table: self.qualified(&self.table), column: self.column.clone(), lock: None, keeps_lock: true }
     }
 
     /// Shuts out older holders by advancing a row to `fence`, and returns the row.
@@ -116,8 +87,10 @@ impl FencedTable {
     /// # -> Result<(), Box<dyn std::error::Error>> {
     /// let order = orders.advance(&db, "id = $2", &[&1001_i64], fence).await?;
     /// if order.get::<_, &str>("state") == "paid" {
-    ///     let ship = "UPDATE orders SET state = 'shipped', fence = $1 WHERE id = 1001";
-    ///     db.execute(ship, &[&i64::from(fence)]).await.map_err(Refused::of)?;
+    ///     let ship = "UPDATE orders SET state = 'shipped' WHERE id = 1001 AND fence <= $1";
+    ///     if db.execute(ship, &[&i64::from(fence)]).await? == 0 {
+    ///         return Err("a newer holder has reached the order".into());
+    ///     }
     /// }
     /// # Ok(()) }
     /// ```
@@ -175,90 +148,6 @@ impl FencedTable {
         }
     }
 }
-
-/// Adds the fence column and the [basic trigger](self#the-basic-trigger) to a table and to those that inherit from it.
-///
-/// This is what `fencepost fence-table` does without `--strict`, and it is safe to repeat.
-///
-/// # Errors
-/// Fails with [`ErrorKind::Misconfigured`] if the table is missing or its column cannot hold fences, or with
-/// [`ErrorKind::Unavailable`] if another transaction keeps the table busy. Connecting can fail as in `Locks::open`.
-///
-/// # Cancel safety
-/// This call is cancel safe, because the server applies the whole change or none of it.
-pub async fn fence_table_url(url: StoreUrl, table: &FencedTable) -> Result<(), Error> {
-    add_fence(&PostgresConfig::from_url(url.clone())?, table).await.map_err(|error| url.redact(error))
-}
-
-async fn add_fence(config: &PostgresConfig, table: &FencedTable) -> Result<(), Error> {
-    let connection = Connection::new(config, BootClock::shared())?;
-    let made = async {
-        let session = connection.unversioned().await?;
-        let names = [(&table.qualified(&table.table) as Parameter<'_>, Type::TEXT), (&table.column, Type::TEXT)];
-        if !session.query_text(UNFIT_COLUMN, &names).await?.is_empty() {
-            let message =
-                format!("the table is not fenced: its column {} cannot hold fences exactly", quoted(&table.column));
-            return Err(Failure::misconfigured(message).advise("make it a bigint, or name another column"));
-        }
-
-        if !session.query_text(TEXT_COLUMN, &names).await?.is_empty() {
-            tracing::warn!(
-                "{}: the column {} holds text, so every update fails in a row where that is not a whole number; if the \
-                 column has another purpose, drop the trigger fencepost_refuse_stale_fence and use --column",
-                table.table,
-                quoted(&table.column)
-            );
-        }
-
-        let mut script = table.script();
-        for child in session.query_text(CHILD_TABLES, &names[..1]).await? {
-            let name = |place| child.try_get(place).map_err(|_| failure::unexpected_answer());
-            script += &FencedTable { schema: Some(name(0)?), table: name(1)?, column: table.column.clone() }.script();
-        }
-
-        session.script(&format!("BEGIN;\n{script}\nCOMMIT;")).await.map_err(|failure| match failure.kind {
-            ErrorKind::Misconfigured => {
-                failure.advise("check the name of your table, and its schema if it is not `public`")
-            }
-            _ => failure,
-        })
-    };
-
-    made.await.map_err(table_error)
-}
-
-/// The error of a change to a user's table. Such a change waits for the table, and not for the row of a lock.
-fn table_error(failure: Failure) -> Error {
-    let failure = match failure.cause {
-        Cause::Locked => Failure::unavailable("another transaction uses the table, so the table is unchanged").advise(
-            "try again when it has ended; `pg_stat_activity` shows open transactions, and a longer `timeout` waits \
-             longer, but stops the table's other users meanwhile",
-        ),
-        _ => failure,
-    };
-    failure.error(Operation::Update, None)
-}
-
-/// Has a row if the table has the column already, and it is generated, rounds, or is neither a number nor a text.
-/// Floating-point numbers round, and so does `numeric` with a negative scale. A domain has the category and the output
-/// function of its base type.
-const UNFIT_COLUMN: &str = "SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type AS t ON t.oid = atttypid \
-                     WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 \
-                     AND (attgenerated <> '' OR typcategory NOT IN ('N', 'S') OR typoutput IN ('float4out'::regproc, 'float8out'::regproc) \
-                     OR pg_catalog.format_type(atttypid, atttypmod) LIKE 'numeric(%,-%' \
-                     OR pg_catalog.format_type(typbasetype, typtypmod) LIKE 'numeric(%,-%')";
-
-/// Has a row if the table has the column already, and it is a text.
-const TEXT_COLUMN: &str = "SELECT FROM pg_catalog.pg_attribute JOIN pg_catalog.pg_type AS t ON t.oid = atttypid \
-                     WHERE attrelid = pg_catalog.to_regclass($1) AND attname = $2 AND typcategory = 'S'";
-
-/// The schemas and names of the tables that inherit from a table. They get its column but, unlike partitions, not its
-/// trigger.
-const CHILD_TABLES: &str = "WITH RECURSIVE heirs (id) AS (\
-                       SELECT inhrelid FROM pg_catalog.pg_inherits WHERE inhparent = pg_catalog.to_regclass($1) \
-                       UNION SELECT inhrelid FROM pg_catalog.pg_inherits JOIN heirs ON inhparent = id) \
-                     SELECT nspname::text, relname::text FROM heirs JOIN pg_catalog.pg_class AS c ON c.oid = id \
-                     JOIN pg_catalog.pg_namespace AS n ON n.oid = relnamespace WHERE NOT relispartition";
 
 impl Refused {
     /// Classifies the error of your own write to a fenced table, as `Stale` for a stale fence and otherwise as

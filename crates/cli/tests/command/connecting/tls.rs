@@ -144,7 +144,7 @@ fn the_modes_beside_psql() {
     try_lock(&format!("{url}?sslmode=disable"), &[]).with_code(77);
     World::on(url.clone()).finish(&["migrate"]).with_code(0);
     server.sql("postgres", "CREATE TABLE orders (id int PRIMARY KEY)");
-    World::on(url).finish(&["fence-table", "orders"]).with_code(0);
+    World::on(url).finish(&["fence-table", "--strict", "orders"]).with_code(0);
 }
 
 #[test]
@@ -237,7 +237,7 @@ fn the_modes_beside_mysql() {
     let required = try_lock(&format!("{url}?ssl-mode=REQUIRED"), &[("SSL_CERT_FILE", &files.at("ca.pem"))]);
     assert_stderr_has(&required.with_code(78), "tls_verify=none");
     server.sql("CREATE TABLE orders (id int PRIMARY KEY)");
-    World::on(url.clone()).finish(&["fence-table", "orders"]).with_code(0);
+    World::on(url.clone()).finish(&["fence-table", "--strict", "orders"]).with_code(0);
 
     let install = |from: &Path, name| fs::copy(from, Path::new(&data).join(name)).unwrap();
     install(&files.path("ca.pem"), "ca.pem");

@@ -18,16 +18,20 @@ use crate::{connection::Connection, failure::Failure, receipt::column};
 const PROBE: &str = "/*!80029 CALL fencepost_set_fence(1) */";
 
 /// A trigger as the server lists it.
-struct Trigger {
-    name: String,
+pub(super) struct Trigger {
+    pub(super) name: String,
     /// As in `BEFORE UPDATE`.
     event: String,
-    body: String,
+    pub(super) body: String,
 }
 
 /// Whether an installation would change nothing, and refuse nothing.
-pub(super) async fn is_up_to_date(connection: &Connection, script: &Script<'_>) -> Result<bool, Failure> {
-    Ok(has_our_triggers(&read_triggers(connection, script.table).await?, script)
+pub(super) async fn is_up_to_date(
+    connection: &Connection,
+    script: &Script<'_>,
+    triggers: &[Trigger],
+) -> Result<bool, Failure> {
+    Ok(has_our_triggers(triggers, script)
         && !connection.call(script.is_prepared()).await?.rows.is_empty()
         && !has_lost_definer(connection, script).await?
         && shows_transactions(connection).await?)
@@ -53,7 +57,7 @@ fn words(body: &str) -> impl Iterator<Item = &str> {
 }
 
 /// The triggers of the table, in the order in which they run.
-async fn read_triggers(connection: &Connection, table: &str) -> Result<Vec<Trigger>, Failure> {
+pub(super) async fn read_triggers(connection: &Connection, table: &str) -> Result<Vec<Trigger>, Failure> {
     let query = format!(
         "SELECT trigger_name, CONCAT(action_timing, ' ', event_manipulation), action_statement {} ORDER BY action_order",
         triggers_of(table)

@@ -32,8 +32,11 @@ pub(super) struct Script<'a> {
     pub(super) column: &'a str,
     pub(super) key: Vec<&'a str>,
     pub(super) lock: Option<&'a LockPattern>,
+    /// Whether to refuse a table that has a declared lock, which these triggers would lose.
+    pub(super) keeps_lock: bool,
     pub(super) prefix: String,
-    pub(super) basic_trigger: &'a str,
+    /// The weaker trigger of old releases. It has to go, since it would keep an administrator from lowering a fence.
+    pub(super) basic_trigger: String,
 }
 
 /// The expressions with which a trigger checks a key. MariaDB sets up all variables of a trigger for each row, also
@@ -67,7 +70,7 @@ impl Script<'_> {
         for (name, create) in TRIGGERS.iter().zip(statements(&self.triggers("", ""))) {
             all.extend([self.drop_trigger(name), create]);
         }
-        all.push(format!("DROP TRIGGER IF EXISTS {}", quoted(self.basic_trigger)));
+        all.push(format!("DROP TRIGGER IF EXISTS {}", quoted(&self.basic_trigger)));
         all.extend(self.drop_temporary_triggers());
         all.push(format!("DO RELEASE_LOCK('{}')", self.prefix));
         all
@@ -101,10 +104,15 @@ impl Script<'_> {
         names.zip(statements(&self.triggers("", ""))).collect()
     }
 
+    /// Whether the trigger is one of this strict table.
+    pub(super) fn has_trigger(&self, name: &str) -> bool {
+        TRIGGERS.iter().any(|ending| name == format!("{}_{ending}", self.prefix))
+    }
+
     /// The names of the triggers that the [`replacement`](Self::replacement) drops for good.
     pub(super) fn obsolete_triggers(&self) -> Vec<String> {
         let temporary = temporary_triggers().map(|name| format!("{}_{name}", self.prefix));
-        temporary.chain([self.basic_trigger.to_owned()]).collect()
+        temporary.chain([self.basic_trigger.clone()]).collect()
     }
 
     pub(super) fn removal(&self) -> Vec<String> {
@@ -142,6 +150,7 @@ impl Script<'_> {
             include_str!("../sql/strict_problems.sql"),
             table_text = text(self.table),
             key_text = text(&self.key.join(".")),
+            keeps_lock = self.keeps_lock,
             prefix = self.prefix,
         )
     }

@@ -20,7 +20,7 @@
 //! if the connection ends. Rejected: relying on `LOCK TABLES`, which needs a further permission and ends with the
 //! connection.
 //!
-//! **`fencepost_set_fence` and `fencepost_bypass_fence` are never replaced**, since that would drop their grants.
+//! **A procedure that users call is never dropped**, since its grants would go with it. Only MariaDB can replace one.
 
 use fencepost_core::{
     clock::BootClock,
@@ -30,7 +30,8 @@ use fencepost_core::{
 };
 
 use super::{
-    installed::is_up_to_date,
+    declared,
+    installed::{Trigger, is_up_to_date, read_triggers},
     schema::{limit_waits, named, quoted, text},
     script::Script,
 };
@@ -85,9 +86,8 @@ pub struct StrictTable {
     /// The columns of the primary key. Empty unless the user has named them.
     pub(super) key: Vec<String>,
     pub(super) lock: Option<LockPattern>,
-    /// The name of the trigger of a table that is not strict. The installation drops that trigger, since it would keep
-    /// an administrator from lowering a fence.
-    pub(super) basic_trigger: String,
+    /// Whether an earlier declaration stays, because the caller has neither replaced nor removed it.
+    pub(super) keeps_lock: bool,
 }
 
 impl StrictTable {
@@ -106,19 +106,28 @@ impl StrictTable {
     ///
     /// Use it whenever a row's columns determine its lock, because the table can then catch a writer that took the
     /// wrong one. It rejects updates and deletes under other locks, and all writes whose fence names no lock. A binary
-    /// column appears in the name as lower-case hexadecimal digits.
+    /// column appears in the name as lower-case hexadecimal digits. The declaration stays until you replace it or
+    /// [remove](Self::without_lock) it.
     ///
     /// # Errors
     /// Fails with [`ErrorKind::InvalidInput`] if the braces are empty or unpaired, or if the pattern is empty, is
     /// longer than 512 bytes or has control characters.
     pub fn lock(self, pattern: &str) -> Result<Self, Error> {
-        Ok(Self { lock: Some(LockPattern::new(pattern)?), ..self })
+        Ok(Self { lock: Some(LockPattern::new(pattern)?), keeps_lock: false, ..self })
+    }
+
+    /// Removes the table's [declared lock](Self::lock), so that it accepts changes under other locks again.
+    #[must_use]
+    pub fn without_lock(self) -> Self {
+        Self { lock: None, keeps_lock: false, ..self }
     }
 
     /// Returns the SQL that adds the columns, the triggers and what they need, for your own migration tool.
     ///
     /// Run all statements on one connection. They are safe to repeat, and upgrade an older installation. Unlike
     /// [`install`](Self::install), they always replace the triggers, and so wait for the table's open transactions.
+    /// They cannot read back a [declared lock](Self::lock) either, so they refuse a table that has one unless you
+    /// repeat or [remove](Self::without_lock) it.
     pub fn install_statements(&self) -> Vec<String> {
         let script = self.script();
         [script.preparation(), script.replacement()].concat()
@@ -127,7 +136,7 @@ impl StrictTable {
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the columns.
     ///
     /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
-    /// stale writes until you fence it again, even if it had the basic trigger before.
+    /// stale writes until you fence it again.
     pub fn removal_statements(&self) -> Vec<String> {
         self.script().removal()
     }
@@ -135,8 +144,7 @@ impl StrictTable {
     /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
     ///
     /// A service can call this at every start, because it leaves a table that is up to date alone, and so waits for no
-    /// dump or transaction. It needs the `TRIGGER` permission to see that. It logs a warning if it removes a
-    /// [declared lock](Self::lock).
+    /// dump or transaction. It needs the `TRIGGER` permission to see that.
     ///
     /// The triggers run as the account that has created them, so writes fail once that account is dropped. This method
     /// then replaces them with its own, or fails if the procedures that all strict tables share are affected too.
@@ -154,12 +162,12 @@ impl StrictTable {
 
         let installed = async {
             let key = if self.key.is_empty() { self.primary_key(&connection).await? } else { self.key.clone() };
-            let table = Self { key, ..self.clone() };
-            if is_up_to_date(&connection, &table.script()).await? {
+            let triggers = read_triggers(&connection, &self.table).await?;
+            let table = Self { key, ..self.with_kept_lock(&triggers) };
+            if is_up_to_date(&connection, &table.script(), &triggers).await? {
                 return Ok(());
             }
 
-            let removes_lock = self.lock.is_none() && self.has_declared_lock(&connection).await?;
             run(&connection, config, table.script().preparation()).await?;
             // With this lock, the installation waits for open transactions once, and not for each trigger.
             match connection.call_once(format!("LOCK TABLES {} WRITE", quoted(&self.table))).await {
@@ -168,18 +176,24 @@ impl StrictTable {
             }
 
             let statements = [table.script().replacement(), vec!["UNLOCK TABLES".to_owned()]].concat();
-            run(&connection, config, statements).await?;
-            if removes_lock {
-                tracing::warn!(
-                    "{}: the table had a declared lock, and now accepts changes under other locks; to keep that check, \
-                     fence it again with the same --lock",
-                    self.table
-                );
-            }
-            Ok(())
+            run(&connection, config, statements).await
         };
 
         installed.await.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
+    }
+
+    /// Returns whether the table is already strict, with its fences in this column. Its triggers may be out of date.
+    ///
+    /// # Errors
+    /// Connecting can fail as in `Locks::open`.
+    ///
+    /// # Cancel safety
+    /// This call is cancel safe, because it only reads the catalog.
+    pub async fn is_installed(&self, url: StoreUrl) -> Result<bool, Error> {
+        let connection = Connection::new(&MysqlConfig::from_url(url.clone())?, BootClock::shared())?;
+        let triggers = read_triggers(&connection, &self.table).await;
+        let triggers = triggers.map_err(|failure| url.redact(failure.error(Operation::Inspect, None)))?;
+        Ok(triggers.iter().any(|trigger| self.script().has_trigger(&trigger.name)))
     }
 
     /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
@@ -205,14 +219,14 @@ impl StrictTable {
         connection.call(query).await?.rows.iter().map(|row| column(row, 0)).collect()
     }
 
-    /// Whether the installed triggers compute the lock of a row.
-    async fn has_declared_lock(&self, connection: &Connection) -> Result<bool, Failure> {
-        let query = format!(
-            "SELECT 1 FROM information_schema.triggers WHERE event_object_schema = DATABASE() AND event_object_table = {} \
-             AND action_statement LIKE '%DECLARE declared LONGBLOB DEFAULT CONCAT(%'",
-            text(&self.table)
-        );
-        Ok(!connection.call(query).await?.rows.is_empty())
+    /// Takes over the declared lock of the installed triggers, unless the caller has decided about it.
+    fn with_kept_lock(&self, triggers: &[Trigger]) -> Self {
+        let script = self.script();
+        let mut ours = triggers.iter().filter(|trigger| self.keeps_lock && script.has_trigger(&trigger.name));
+        match ours.find_map(|trigger| declared::lock_in(&trigger.body)) {
+            Some(lock) => Self { lock: Some(lock), keeps_lock: false, ..self.clone() },
+            None => self.clone(),
+        }
     }
 
     fn script(&self) -> Script<'_> {
@@ -221,8 +235,9 @@ impl StrictTable {
             column: &self.column,
             key: if self.key.is_empty() { vec!["id"] } else { self.key.iter().map(String::as_str).collect() },
             lock: self.lock.as_ref(),
+            keeps_lock: self.keeps_lock,
             prefix: self.prefix(),
-            basic_trigger: &self.basic_trigger,
+            basic_trigger: format!("fencepost_{:.45}_{:08x}", self.table, self.checksum()),
         }
     }
 
@@ -233,8 +248,11 @@ impl StrictTable {
         if plain == self.table && self.column == "fence" {
             return format!("fencepost_{plain}");
         }
-        let sum = crc32fast::hash(format!("{}.{}", self.table, self.column).as_bytes());
-        format!("fencepost_{plain}_{sum:08x}")
+        format!("fencepost_{plain}_{:08x}", self.checksum())
+    }
+
+    fn checksum(&self) -> u32 {
+        crc32fast::hash(format!("{}.{}", self.table, self.column).as_bytes())
     }
 }
 

@@ -18,3 +18,8 @@
             SELECT 1 FROM information_schema.triggers WHERE trigger_schema = DATABASE()
             AND trigger_name = '{prefix}_insert' AND event_object_table <> {table_text})
             THEN 'a renamed table has the triggers of this name; remove them with --remove, and fence both tables'
+        WHEN {keeps_lock} AND EXISTS (
+            SELECT 1 FROM information_schema.triggers WHERE trigger_schema = DATABASE()
+            AND trigger_name IN ('{prefix}_insert', '{prefix}_update', '{prefix}_delete')
+            AND action_statement LIKE '%DECLARE declared LONGBLOB DEFAULT CONCAT(%')
+            THEN 'this SQL would remove its declared lock; repeat it with --lock (lock=), or remove it with --no-lock (lock=False)'

@@ -7,7 +7,7 @@ mod installing;
 mod model;
 
 use fencepost_core::url::StoreUrl;
-use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, WRONG_LOCK, fence_table_url};
+use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, WRONG_LOCK};
 use fencepost_servers::MysqlServer;
 use mysql_async::{Conn, prelude::Queryable};
 
@@ -89,7 +89,7 @@ async fn keeps_all_promises(server: &MysqlServer) {
     );
     let url = StoreUrl::parse(&format!("{}?timeout=1m", server.url())).unwrap();
     let table = FencedTable::new("orders").unwrap();
-    fence_table_url(url.clone(), &table).await.unwrap();
+    server.sql(include_str!("basic_0_1_9.sql"));
     install(server, "orders").await.unwrap();
     server.sql(&format!("DELIMITER //\n{} //", table.strict().install_statements().join(" //\n")));
     for routine in ["set_fence", "advance", "add_fence"] {

@@ -17,9 +17,19 @@
 //! does not tell them that a delete and an insert belong together. Rejected: a list of the moved rows, whose cost is
 //! quadratic.
 
-use fencepost_core::{clock::BootClock, error::Error, fence::pattern::LockPattern, url::StoreUrl};
+use fencepost_core::{
+    clock::BootClock,
+    error::{Error, Operation},
+    fence::pattern::LockPattern,
+    url::StoreUrl,
+};
 
-use crate::{config::PostgresConfig, connection::Connection, failure::Failure, session::Session};
+use crate::{
+    config::PostgresConfig,
+    connection::Connection,
+    failure::{Cause, Failure},
+    session::Session,
+};
 
 /// The SQLSTATE of a write or `TRUNCATE` that a strict table rejected because the transaction has set no fence.
 pub const NO_FENCE: &str = "FP010";
@@ -69,19 +79,28 @@ pub struct StrictTable {
     pub(super) table: String,
     pub(super) column: String,
     pub(super) lock: Option<LockPattern>,
+    /// Whether an earlier declaration stays, because the caller has neither replaced nor removed it.
+    pub(super) keeps_lock: bool,
 }
 
 impl StrictTable {
     /// Declares which lock protects each row, with column names in braces, as in `accounts/{id}`.
     ///
     /// Use it whenever a row's columns determine its lock, because the table can then catch a writer that took the
-    /// wrong one. It rejects updates and deletes under other locks, and all writes whose fence names no lock.
+    /// wrong one. It rejects updates and deletes under other locks, and all writes whose fence names no lock. The
+    /// declaration stays until you replace it or [remove](Self::without_lock) it.
     ///
     /// # Errors
     /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the braces are empty or unpaired,
     /// or if the pattern is empty, is longer than 512 bytes or has control characters.
     pub fn lock(self, pattern: &str) -> Result<Self, Error> {
-        Ok(Self { lock: Some(LockPattern::new(pattern)?), ..self })
+        Ok(Self { lock: Some(LockPattern::new(pattern)?), keeps_lock: false, ..self })
+    }
+
+    /// Removes the table's [declared lock](Self::lock), so that it accepts changes under other locks again.
+    #[must_use]
+    pub fn without_lock(self) -> Self {
+        Self { lock: None, keeps_lock: false, ..self }
     }
 
     /// Returns the SQL that adds the column, the triggers and their side tables, for your own migration tool. It is
@@ -94,20 +113,22 @@ impl StrictTable {
             old_lock = literal(&self.lock_of("OLD")),
             new_lock = literal(&self.lock_of("NEW")),
             lock_columns = self.lock_columns(),
+            keeps_lock = self.keeps_lock,
+            kept_lock = include_str!("../sql/strict_kept_lock.sql"),
             is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
             functions = include_str!("../sql/strict_functions.sql"),
             trigger = format_args!(
                 include_str!("../sql/strict_trigger.sql"),
                 earlier_fences = include_str!("../sql/strict_earlier_fences.sql"),
             ),
-            warnings = self.find_warnings(),
+            warnings = self.find_warnings("old_lock"),
         ))]
     }
 
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
     ///
     /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
-    /// stale writes until you fence it again, even if it had the basic trigger before.
+    /// stale writes until you fence it again.
     pub fn removal_statements(&self) -> Vec<String> {
         vec![block(&format!(include_str!("../sql/strict_table_removal.sql"), table = literal(&self.table)))]
     }
@@ -116,8 +137,7 @@ impl StrictTable {
     ///
     /// A service can call this at every start, because it takes no lock on a table that is up to date. To change or
     /// repair a table, it waits for the table's open transactions, and gives up within the URL's `timeout`. It logs a
-    /// warning if the triggers cannot protect this kind of table completely, or if it removes a
-    /// [declared lock](Self::lock).
+    /// warning if the triggers cannot protect this kind of table completely.
     ///
     /// # Errors
     /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
@@ -128,13 +148,29 @@ impl StrictTable {
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let warnings = run(&url, |session| async move {
-            let warnings = session.query_text(&self.find_warnings(), &[]).await?;
+            let warnings = session.query_text(&self.find_warnings(&literal(&self.lock_of("OLD"))), &[]).await?;
             session.script(&self.install_statements().join(";\n")).await.map(|()| warnings)
         });
         for warning in warnings.await?.iter().filter_map(|row| row.try_get::<_, &str>(0).ok()) {
             tracing::warn!("{}: {warning}", self.table);
         }
         Ok(())
+    }
+
+    /// Returns whether the table is already strict, with its fences in this column. Its triggers may be out of date.
+    ///
+    /// # Errors
+    /// Connecting can fail as in `Locks::open`.
+    ///
+    /// # Cancel safety
+    /// This call is cancel safe, because it only reads the catalog.
+    pub async fn is_installed(&self, url: StoreUrl) -> Result<bool, Error> {
+        let query = format!(
+            include_str!("../sql/strict_is_installed.sql"),
+            table = literal(&self.table),
+            column = literal(&self.column),
+        );
+        run(&url, |session| async move { Ok(!session.query_text(&query, &[]).await?.is_empty()) }).await
     }
 
     /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
@@ -148,8 +184,8 @@ impl StrictTable {
         run(&url, |session| async move { session.script(&self.removal_statements().join(";\n")).await }).await
     }
 
-    fn find_warnings(&self) -> String {
-        let old_lock = literal(&self.lock_of("OLD"));
+    /// `old_lock` is SQL for the text of [`lock_of`](Self::lock_of).
+    fn find_warnings(&self, old_lock: &str) -> String {
         format!(include_str!("../sql/strict_warnings.sql"), table = literal(&self.table), old_lock = old_lock)
     }
 
@@ -174,7 +210,19 @@ where
     let config = &PostgresConfig::from_url(url.clone())?;
     let connection = Connection::new(config, BootClock::shared())?;
     let ran = async { work(connection.unversioned().await?).await };
-    ran.await.map_err(|failure| url.redact(super::table_error(failure)))
+    ran.await.map_err(|failure| url.redact(table_error(failure)))
+}
+
+/// The error of a change to a user's table. Such a change waits for the table, and not for the row of a lock.
+fn table_error(failure: Failure) -> Error {
+    let failure = match failure.cause {
+        Cause::Locked => Failure::unavailable("another transaction uses the table, so the table is unchanged").advise(
+            "try again when it has ended; `pg_stat_activity` shows open transactions, and a longer `timeout` waits \
+             longer, but stops the table's other users meanwhile",
+        ),
+        _ => failure,
+    };
+    failure.error(Operation::Update, None)
 }
 
 pub(super) fn quoted(name: &str) -> String {

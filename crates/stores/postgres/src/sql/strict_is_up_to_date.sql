@@ -17,7 +17,7 @@
                 AND cardinality(proconfig) = CASE WHEN pins_text THEN 7 ELSE 3 END
                 AND has_function_privilege(relowner, f.oid, 'EXECUTE') AND NOT has_function_privilege('public', f.oid, 'EXECUTE')
         )
-        -- The table, its partitions and its children have all their triggers, enabled, and not that of a basic table.
+        -- The table, its partitions and its children have all their triggers, enabled, and not the weaker one of old releases.
         AND NOT EXISTS (
             WITH RECURSIVE family (id) AS (
                 SELECT target::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id

@@ -4,6 +4,11 @@
 DECLARE
     target     regclass := to_regclass({table});
     fence      name := {column};
+    -- The expressions for the declared lock of a row, and the columns in them.
+    old_lock   text := {old_lock};
+    new_lock   text := {new_lock};
+    lock_columns name[] := ARRAY[{lock_columns}]::name[];
+    kept_lock  text;
     home       regnamespace;
     installed  text;
     tombstones text;
@@ -56,13 +61,15 @@ BEGIN
             HINT = 'add one, so that the fence of a deleted row can be kept';
     END IF;
 
-    SELECT wanted INTO missing FROM unnest(ARRAY[{lock_columns}]::name[]) AS wanted
+    IF {keeps_lock} THEN
+{kept_lock}    END IF;
+    SELECT wanted INTO missing FROM unnest(lock_columns) AS wanted
     WHERE wanted <> fence AND NOT EXISTS (SELECT FROM pg_attribute WHERE attrelid = target AND attname = wanted);
     IF FOUND THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: column %I does not exist', target, missing),
-            HINT = 'check the names in the braces of its lock';
+            HINT = 'check the names in the braces of its lock, and declare it again';
     END IF;
-    IF strpos({old_lock}, format('OLD."%s"', replace(fence, '"', '""'))) > 0 THEN
+    IF strpos(old_lock, format('OLD."%s"', replace(fence, '"', '""'))) > 0 THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: its lock is named by the fence', target),
             HINT = 'name the lock by columns that stay the same, such as the key';
     END IF;
@@ -76,14 +83,14 @@ BEGIN
     moves := (SELECT format('fencepost.move_%s_', md5(tombstones)) FROM pg_class WHERE oid = target AND relkind = 'p');
     former := regexp_replace(tombstones, '(\."?fencepost_)deleted_', '\1former_');
     body := format($body$
-{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, {old_lock}, {new_lock},
+{trigger}    $body$, fence, tombstones, key.copies, key.old_values, key.new_values, former, old_lock, new_lock,
         key.is_old, key.is_origin, moves);
     -- The text of a time or of bytes depends on the session's settings, but a row must have one lock for all writers.
     -- Each setting costs time in each call, so other tables get none.
     pins_text := EXISTS (
         SELECT FROM pg_attribute JOIN pg_type ON pg_type.oid = atttypid
         WHERE attrelid = target AND typcategory IN ('D', 'T', 'U') AND typname <> 'uuid'
-            AND strpos({old_lock}, format('OLD."%s"', replace(attname, '"', '""'))) > 0
+            AND strpos(old_lock, format('OLD."%s"', replace(attname, '"', '""'))) > 0
     );
 
     IF

@@ -1,6 +1,5 @@
 //! Another user of the database, who may create something in a schema of our role's `search_path`.
 
-use fencepost_core::url::StoreUrl;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Attempt, Claimed, Mode, Patience, Release},
@@ -9,11 +8,7 @@ use fencepost_core::{
     name::Namespace,
     pruning::Pruning,
 };
-use fencepost_postgres::{
-    Migrated,
-    fenced::{FencedTable, fence_table_url},
-    transaction::xact,
-};
+use fencepost_postgres::{Migrated, fenced::FencedTable, transaction::xact};
 use fencepost_servers::{PgBouncer, PostgresServer};
 
 use super::{SOON, TTL, claim, claim_all, claim_as, granted, name, open, queued, renewed, within};
@@ -198,16 +193,19 @@ async fn nothing_of_anothers_is_run_where_their_schema_comes_first() {
 #[ignore = "needs PostgreSQL, PgBouncer"]
 async fn the_trigger_of_a_fenced_table_runs_nothing_of_anothers() {
     let (server, _pooler) = with_mallory("postgres", None).await;
-    server.sql("postgres", "CREATE TABLE accounts (id bigint); INSERT INTO accounts VALUES (1)");
+    server.sql("postgres", "CREATE TABLE accounts (id bigint PRIMARY KEY); INSERT INTO accounts VALUES (1)");
     server.sql(
         "postgres",
         "SET ROLE mallory; CREATE FUNCTION public.to_jsonb(public.accounts) RETURNS jsonb LANGUAGE plpgsql AS \
          $$ BEGIN INSERT INTO public.ran VALUES ('to_jsonb'); RETURN NULL; END $$",
     );
-    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &FencedTable::new("accounts").unwrap())
-        .await
-        .unwrap();
-    server.sql("postgres", "UPDATE accounts SET fence = 7");
-    assert!(server.try_sql("postgres", "UPDATE accounts SET fence = 6").is_err());
+    let install = FencedTable::new("public.accounts").unwrap().strict().install_statements().join(";");
+    server.sql("postgres", &format!("SET search_path = pg_catalog; {install}"));
+    let write = |fence| {
+        let set_fence = format!("SET LOCAL search_path = pg_catalog; SELECT public.fencepost_set_fence({fence})");
+        server.try_sql("postgres", &format!("{set_fence}; RESET search_path; UPDATE accounts SET id = 1"))
+    };
+    write(7).unwrap();
+    assert!(write(6).unwrap_err().contains("stale"));
     assert_eq!(ran(&server, "postgres"), "");
 }

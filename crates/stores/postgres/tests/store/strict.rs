@@ -7,7 +7,7 @@ mod model;
 
 use assert_matches::assert_matches;
 use fencepost_core::{error::ErrorKind, fence::Fence, url::StoreUrl};
-use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK, fence_table_url};
+use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK};
 use fencepost_servers::{PgBouncer, PostgresServer};
 use tokio_postgres::Client;
 
@@ -17,13 +17,16 @@ const ACCEPTED: &str = "accepted";
 const GAMES: usize = 60;
 const ORDERS: &str = "CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1, 0), (2, 0)";
 
+/// The weaker trigger of old releases, which the installation replaces.
+const BASIC: &str = include_str!("basic_0_1_9.sql");
+
 /// A server on which the table `orders` of `schema` has become strict, and a connection to it.
 async fn strict(schema: &str) -> (PostgresServer, Client) {
     let server = PostgresServer::start();
     server.sql("postgres", schema);
     let url = server.url("postgres");
     let table = FencedTable::new("orders").unwrap();
-    fence_table_url(StoreUrl::parse(&url).unwrap(), &table).await.unwrap();
+    server.sql("postgres", BASIC);
     table.strict().install(StoreUrl::parse(&url).unwrap()).await.unwrap();
     table.strict().install(StoreUrl::parse(&url).unwrap()).await.expect("it can be run again");
     (server, connected(&url).await)

@@ -3,7 +3,7 @@
 use fencepost_core::url::StoreUrl;
 use fencepost_core::{claim::Attempt, error::ErrorKind, limits::Wait, name::Namespace};
 use fencepost_postgres::{
-    fenced::{FencedTable, STALE_FENCE, fence_table_url},
+    fenced::{FencedTable, STALE_FENCE},
     transaction::{self, RowWait, TRY_XACT, XactAnswer, advisory_key, row_sql},
 };
 use fencepost_servers::PostgresServer;
@@ -99,7 +99,7 @@ async fn rows_are_locked_in_a_transaction_of_sqlx() {
 async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
     let server = data().await;
     let table = FencedTable::new("orders").unwrap();
-    fence_table_url(StoreUrl::parse(&server.url("postgres")).unwrap(), &table).await.unwrap();
+    table.strict().install(StoreUrl::parse(&server.url("postgres")).unwrap()).await.unwrap();
     let store = client(&server).await;
     let mut fences = Vec::new();
     for _ in 0..2 {
@@ -111,8 +111,10 @@ async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
     let mut connection = connected(&server).await;
     let write = "UPDATE orders SET state = $1, fence = $2 WHERE id = 1";
     let advance: &str = table.advance_sql("id = $2").leak();
+    let add_fence = "SELECT fencepost_add_fence('orders/1', $1)";
     // The newer holder lets the row see its fence, reads, writes.
     let mut newer = connection.begin().await.unwrap();
+    query(add_fence).bind(fences[1]).execute(&mut *newer).await.unwrap();
     let seen = query(advance).bind(fences[1]).bind(1_i64).fetch_optional(&mut *newer).await.unwrap();
     assert!(seen.is_some());
     query(write).bind("newer").bind(fences[1]).execute(&mut *newer).await.unwrap();
@@ -120,6 +122,7 @@ async fn a_fenced_table_refuses_a_stale_fence_in_a_transaction_of_sqlx() {
 
     // The older holder comes late.
     let mut late = connection.begin().await.unwrap();
+    query(add_fence).bind(fences[0]).execute(&mut *late).await.unwrap();
     let seen = query(advance).bind(fences[0]).bind(1_i64).fetch_optional(&mut *late).await.unwrap();
     assert!(seen.is_none(), "stale");
     let refused = query(write).bind("late").bind(fences[0]).execute(&mut *late).await.unwrap_err();

@@ -136,6 +136,7 @@ async fn only_a_damaged_table_is_installed_again(server: &MysqlServer) {
     orders.install(url("root")).await.unwrap();
     assert_eq!(server.sql(INSTALLED), intact, "the triggers' definer is gone");
 
+    installing_again_keeps_any_declared_lock(server).await;
     a_lost_account_is_never_a_success(server).await;
 
     server.sql("CREATE TABLE customers (id INT PRIMARY KEY)");
@@ -236,4 +237,24 @@ fn hand_over(server: &MysqlServer, user: &str, table: &StrictTable) {
 
 fn script(table: &StrictTable) -> String {
     format!("DELIMITER //\n{} //", table.install_statements().join(" //\n"))
+}
+
+async fn installing_again_keeps_any_declared_lock(server: &MysqlServer) {
+    server.sql("CREATE TABLE carts (id INT PRIMARY KEY, `a b` DATE)");
+    let url = StoreUrl::parse(&format!("{}?timeout=20s", server.url())).unwrap();
+    let table = FencedTable::new("carts").unwrap().strict();
+    let installed = async |table: &StrictTable| {
+        table.install(url.clone()).await.unwrap();
+        server.sql(INSTALLED)
+    };
+    let undeclared = installed(&table).await;
+
+    for lock in ["settle", "carts/{id}", "it's \\ é/{a b}{id}.x"] {
+        let declared = installed(&table.clone().lock(lock).unwrap()).await;
+        assert_ne!(declared, undeclared);
+        assert!(server.try_sql(&script(&table)).unwrap_err().contains("--no-lock"), "the SQL cannot read the lock");
+        server.sql("DROP TRIGGER fencepost_carts_update");
+        assert_eq!(installed(&table).await, declared, "{lock}");
+    }
+    assert_eq!(installed(&table.without_lock()).await, undeclared);
 }

@@ -4,7 +4,7 @@ use fencepost_core::url::StoreUrl;
 use fencepost_postgres::fenced::FencedTable;
 use fencepost_servers::PostgresServer;
 
-use super::{ORDERS, connected};
+use super::{BASIC, ORDERS, connected};
 
 const PARTITIONS: &str = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY LIST (id); \
     CREATE TABLE one PARTITION OF orders FOR VALUES IN (1)";
@@ -62,11 +62,38 @@ async fn installing_again_repairs_each_kind_of_damage() {
         "ALTER FUNCTION fencepost_deleted_orders RESET search_path",
         "GRANT EXECUTE ON FUNCTION fencepost_deleted_orders TO PUBLIC",
         &table.strict().lock("other/{id}").unwrap().install_statements().join(";"),
-        &table.script(),
+        BASIC,
     ] {
         client.batch_execute(damage).await.unwrap();
         assert_ne!(server.sql("postgres", INSTALLED), intact, "{damage}");
         client.batch_execute(&install).await.unwrap();
         assert_eq!(server.sql("postgres", INSTALLED), intact, "{damage}");
     }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn installing_again_keeps_any_declared_lock() {
+    let server = PostgresServer::start();
+    server.sql("postgres", r#"CREATE TABLE accounts (id int PRIMARY KEY, "a ""b""' || c" date)"#);
+    let client = connected(&server.url("postgres")).await;
+    let table = FencedTable::new("accounts").unwrap().strict();
+    let installed = async |statements: Vec<String>| {
+        client.batch_execute(&statements.join(";")).await.unwrap();
+        server.sql("postgres", INSTALLED)
+    };
+    let undeclared = installed(table.install_statements()).await;
+
+    for lock in ["settle", "accounts/{id}", r#"it's OLD."id"::text; $1 \ 100% é/{a "b"' || c}{id}"#] {
+        let declared = installed(table.clone().lock(lock).unwrap().install_statements()).await;
+        assert_ne!(declared, undeclared);
+        server.sql("postgres", "DROP TRIGGER fencepost_after ON accounts");
+        assert_eq!(installed(table.install_statements()).await, declared, "{lock}");
+    }
+
+    server.sql("postgres", r#"ALTER TABLE accounts RENAME "a ""b""' || c" TO day"#);
+    let error = table.install(StoreUrl::parse(&server.url("postgres")).unwrap()).await.unwrap_err();
+    assert!(error.to_string().contains("does not exist"), "{error}");
+    server.sql("postgres", r#"ALTER TABLE accounts RENAME day TO "a ""b""' || c""#);
+    assert_eq!(installed(table.without_lock().install_statements()).await, undeclared);
 }

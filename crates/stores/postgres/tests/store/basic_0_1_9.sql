@@ -1,9 +1,10 @@
+-- What `fencepost fence-table --print orders` of 0.1.9 prints. Do not edit.
 -- Makes a table reject stale fences. A column keeps the newest fence that each row has seen, and no update can lower it.
 -- A new row starts with the fence that the insert gives it, or with 0.
 
-ALTER TABLE {table} ADD COLUMN IF NOT EXISTS {column} bigint NOT NULL DEFAULT 0;
+ALTER TABLE "orders" ADD COLUMN IF NOT EXISTS "fence" bigint NOT NULL DEFAULT 0;
 
-CREATE OR REPLACE FUNCTION {function}() RETURNS trigger LANGUAGE plpgsql AS $$
+CREATE OR REPLACE FUNCTION "fencepost_refuse_stale_fence"() RETURNS trigger LANGUAGE plpgsql AS $$
 DECLARE
     offered bigint;
     seen    bigint;
@@ -27,9 +28,9 @@ BEGIN
     RETURN NEW;
 END $$;
 
-DROP TRIGGER IF EXISTS fencepost_refuse_stale_fence ON {table};
+DROP TRIGGER IF EXISTS fencepost_refuse_stale_fence ON "orders";
 -- With the condition, only stale updates call the function. The function checks again, since the triggers of earlier
 -- releases call it for each row.
-CREATE TRIGGER fencepost_refuse_stale_fence BEFORE UPDATE ON {table}
-    FOR EACH ROW WHEN (coalesce(NEW.{column}::bigint, 0) OPERATOR(pg_catalog.<) OLD.{column}::bigint)
-    EXECUTE FUNCTION {function}({argument});
+CREATE TRIGGER fencepost_refuse_stale_fence BEFORE UPDATE ON "orders"
+    FOR EACH ROW WHEN (coalesce(NEW."fence"::bigint, 0) OPERATOR(pg_catalog.<) OLD."fence"::bigint)
+    EXECUTE FUNCTION "fencepost_refuse_stale_fence"('fence');

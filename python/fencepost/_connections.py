@@ -88,7 +88,10 @@ class Connected(Database):
             f"COUNT(DISTINCT {self.quoted(name)}) >= {len(set(map(str, values)))}"
             for name, values in rows._where.items()
         )
-        return found, bool(self.execute(f"SELECT COUNT(*) FROM {named.target} WHERE {where} HAVING {complete}", values))
+        # On MariaDB, a plain read would open a snapshot, which makes the advance of a busy row fail.
+        locking = locking_clause(self) if self.is_mysql else ""
+        query = f"SELECT COUNT(*) FROM {named.target} WHERE {where} HAVING {complete} {locking}"
+        return found, bool(self.execute(query, values))
 
     def _touch_postgres(self, named: TextKeys, rows: Rows, shape: Shape) -> list[Keys]:
         # Without a key, the columns of the user's condition take its place.

@@ -147,3 +147,25 @@ async fn sqlx_serves_frozen_rows_views_and_column_grants_on_mariadb() {
     });
     assert_matches!(outcome.await, Err(Error::Stale(_)));
 }
+
+/// With this setting, a plain read by `fenced` would make the work fail with error 1020.
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn sqlx_writes_a_busy_row_under_the_snapshot_isolation_of_mariadb() {
+    let server = MysqlServer::start_with(&["innodb_snapshot_isolation=ON"]);
+    server.sql(&format!("{TABLES}; INSERT INTO updates VALUES (0)"));
+    let table = mysql::fenced::FencedTable::new("invoices").unwrap().strict();
+    table.install(StoreUrl::parse(&format!("{}?timeout=1m", server.url())).unwrap()).await.unwrap();
+
+    let pool = Pool::<sqlx::MySql>::connect(&server.url()).await.unwrap();
+    let locks = open("kinds-snapshot").await;
+    let lease = take(&locks, "invoices/1").await;
+    let rows = [Row::new(&lease, "invoices").key("id", 1)];
+    let work = fenced(&pool, &rows, async |db| {
+        db.execute("UPDATE invoices SET paid = 1 WHERE id = 1").await?;
+        server.sql("UPDATE updates SET id = id + 1");
+        Ok::<_, Error>(db.execute("UPDATE updates SET id = id + 1").await?)
+    });
+    work.await.unwrap();
+    assert_eq!(server.sql("SELECT id FROM updates"), ["2"]);
+}

@@ -1,5 +1,6 @@
 -- Returns a row if strict_procedures.sql and strict_table.sql would neither refuse the table nor add anything.
--- It reads only the catalog. Procedures count by their names, so one that changes its behaviour needs a new name.
+-- It reads only the catalog. Procedures count by their names, so one that changes its behaviour needs a new name, or on
+-- MariaDB a new comment. Unlike the source, the comment is visible to other accounts than the procedure's own.
 SELECT 1 FROM DUAL WHERE CASE
 {problems}
     END IS NULL
@@ -21,3 +22,6 @@ SELECT 1 FROM DUAL WHERE CASE
     AND (
         SELECT COUNT(*) FROM information_schema.routines WHERE routine_schema = DATABASE() AND routine_type = 'PROCEDURE'
         AND routine_name IN ({procedures})) = {procedure_count}
+    /*M! AND (
+        SELECT COUNT(*) FROM information_schema.routines WHERE routine_schema = DATABASE()
+        AND routine_name IN ('fencepost_transaction', 'fencepost_set_fence') AND routine_comment = 'opens no snapshot') = 2 */

@@ -27,6 +27,7 @@ BEGIN
 END //
 
 CREATE /*M! OR REPLACE */ PROCEDURE /*!80029 IF NOT EXISTS */ fencepost_transaction(OUT id BIGINT UNSIGNED)
+/*M! COMMENT 'opens no snapshot' */
 BEGIN
     -- Returns a number that changes when the connection's transaction ends, or null outside a transaction.
     -- Only MySQL runs the first part, and only MariaDB the second. MariaDB shows the id of a transaction only in the rows
@@ -40,17 +41,20 @@ BEGIN
     /*M! IF @@in_transaction OR NOT @@autocommit THEN
         SAVEPOINT fencepost_probe;
         INSERT INTO fencepost_probe (connection_id) VALUES (CONNECTION_ID());
-        SELECT began INTO id FROM fencepost_probe WHERE connection_id = CONNECTION_ID();
+        SELECT began INTO id FROM fencepost_probe WHERE connection_id = CONNECTION_ID() LOCK IN SHARE MODE;
         ROLLBACK TO fencepost_probe;
     END IF */;
 END //
 
-CREATE PROCEDURE IF NOT EXISTS fencepost_set_fence(fence BIGINT)
+CREATE /*M! OR REPLACE */ PROCEDURE /*!80029 IF NOT EXISTS */ fencepost_set_fence(fence BIGINT)
+/*M! COMMENT 'opens no snapshot' */
 BEGIN
     -- User variables outlive a transaction, so the fence counts only together with the transaction's number.
     DECLARE id BIGINT UNSIGNED;
     -- With autocommit off, the transaction begins at the first access to a table.
-    SELECT COUNT(*) INTO id FROM fencepost_empty;
+    -- Every read here and in the triggers must be a locking one. A plain read would open the transaction's snapshot, and
+    -- with `innodb_snapshot_isolation`, MariaDB would then reject a write to any row that has changed since.
+    SELECT COUNT(*) INTO id FROM fencepost_empty /*M! LOCK IN SHARE MODE */;
     CALL fencepost_transaction(id);
     SELECT IF(fence > 0, id, NULL), fence INTO @fencepost_transaction, @fencepost_fence;
     IF @fencepost_transaction IS NULL THEN

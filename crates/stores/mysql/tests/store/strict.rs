@@ -5,6 +5,7 @@ mod games;
 mod installing;
 #[path = "../../../postgres/tests/store/strict/model.rs"]
 mod model;
+mod snapshots;
 
 use fencepost_core::url::StoreUrl;
 use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, WRONG_LOCK};
@@ -260,7 +261,10 @@ async fn a_stale_insert_sees_a_delete_after_its_snapshot(server: &MysqlServer) {
         ACCEPTED
     );
     assert_eq!(under(&mut connect(server, "app").await, NEW, "DELETE FROM orders WHERE id = 1").await, ACCEPTED);
-    assert_eq!(outcome(stale, "INSERT INTO orders (id) VALUES (1)").await, STALE_FENCE);
+    let error = stale.query_drop("INSERT INTO orders (id) VALUES (1)").await.unwrap_err().to_string();
+    // With snapshot isolation, MariaDB rejects the insert before the trigger can.
+    let is_isolated = server.sql("SHOW VARIABLES LIKE 'innodb_snapshot_isolation'").concat().ends_with("ON");
+    assert!(error.contains(if is_isolated { "1020" } else { STALE_FENCE }), "{error}");
 }
 
 async fn keys_compare_as_in_the_table(server: &MysqlServer) {

@@ -121,6 +121,8 @@ pub(crate) fn connecting(error: &tokio_postgres::Error, address: &str) -> Failur
             "name the server's certificate or its CA with `ca`, and the client's own certificate with \
              `cert` and `key`",
         );
+        let root_crt = "; a ~/.postgresql/root.crt replaces the system's CAs unless you write `ca=system`";
+        let advice = format!("{advice}{}", if text.contains("UnknownIssuer") { root_crt } else { "" });
         return Failure::misconfigured(format!("no TLS connection to {address}: {text}")).advise(advice);
     }
 

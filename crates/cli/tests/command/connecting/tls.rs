@@ -179,6 +179,27 @@ fn the_default_files_of_libpq_count() {
 
 #[test]
 #[ignore = "needs openssl, PostgreSQL"]
+fn a_root_crt_replaces_the_cas_of_the_system() {
+    let files = certificates();
+    let (server, url) = postgres(&files, "trust");
+    present(&server, &files, &files.path("server.pem"));
+    let url = format!("{url}?sslmode=verify-full");
+    let variables = [("HOME", &*files.at("")), ("SSL_CERT_FILE", &*files.at("ca.pem"))];
+    try_lock(&url, &variables).with_code(0);
+
+    fs::create_dir(files.path(".postgresql")).unwrap();
+    for (content, code) in [(fs::read(files.path("stranger.pem")).unwrap(), 78), (b"damaged".to_vec(), 64)] {
+        fs::write(files.path(".postgresql/root.crt"), content).unwrap();
+        assert!(!psql(&url).envs(variables).output().unwrap().status.success());
+        let refused = try_lock(&url, &variables).with_code(code);
+        assert_stderr_has(&refused, "root.crt");
+        assert_stderr_has(&refused, "ca=system");
+        try_lock(&format!("{url}&ca=system"), &variables).with_code(0);
+    }
+}
+
+#[test]
+#[ignore = "needs openssl, PostgreSQL"]
 fn a_default_key_with_a_passphrase_matters_only_if_the_server_demands_a_certificate() {
     let files = certificates();
     let (server, url) = postgres(&files, "trust");

@@ -29,8 +29,6 @@ pub struct Policy {
     pub verify: Verify,
     /// The CAs to trust, or the server's own certificate.
     pub ca: Option<PathBuf>,
-    /// Nobody has named `ca`: it lies at a default place. The system's CAs then count too, with a warning.
-    pub ca_is_default: bool,
     /// Files with certificate revocation lists, or directories of them.
     pub crls: Vec<PathBuf>,
     /// The client's certificate and its key.

@@ -1,14 +1,13 @@
 //! Checks a server's certificate as a [`Policy`] says.
 //!
 //! rustls verifies the chain and the host name. Databases often have home-made certificates that fail this check, so
-//! the verifier makes three exceptions:
+//! the verifier makes two exceptions:
 //!
 //! - A *pinned* certificate, which is itself in the file `ca`, needs no chain.
 //! - If a CA from that file has signed the certificate, the host's name can be its common name, or the policy can waive
 //!   the name (see [`Trust::excuses_wrong_name`]).
-//! - If the user did not name that file, which was found at a default place, the system's CAs count too.
 //!
-//! Revocation lists turn off the first and the last exception.
+//! Revocation lists turn off the first exception.
 
 use std::sync::{Arc, Once, OnceLock};
 
@@ -48,7 +47,7 @@ struct Trust {
     chains: Arc<WebPkiServerVerifier>,
     /// The certificates in the file `ca`. A server can show one of these itself.
     pinned: Vec<CertificateDer<'static>>,
-    /// The system's CAs, read when they are first needed.
+    /// The system's CAs, read when they are first needed. They only serve to recognise a public CA in the file `ca`.
     system: OnceLock<Option<Arc<WebPkiServerVerifier>>>,
     policy: Policy,
     name_warning: Once,
@@ -84,15 +83,12 @@ impl Trust {
         let verify = |chains: &WebPkiServerVerifier| chains.verify_server_cert(server, intermediates, name, &[], now);
         let Err(error) = verify(&self.chains) else { return Ok(()) };
 
-        let by_system = || self.system_chains().map(verify);
         if is_wrong_name(&error) && self.policy.ca.is_some() {
-            let is_signed_by_system = || matches!(by_system(), Some(Err(error)) if is_wrong_name(&error));
+            let is_signed_by_system =
+                || matches!(self.system_chains().map(verify), Some(Err(error)) if is_wrong_name(&error));
             if self.excuses_wrong_name(&parse(server)?, name, is_signed_by_system) {
                 return Ok(());
             }
-        } else if self.policy.ca_is_default && self.policy.crls.is_empty() && matches!(by_system(), Some(Ok(_))) {
-            warn_of_system_ca();
-            return Ok(());
         }
 
         Err(error)
@@ -161,17 +157,6 @@ fn warn_of_name(name: &ServerName<'_>) {
          `tls_verify=ca` if that is intended",
         name.to_str()
     );
-}
-
-fn warn_of_system_ca() {
-    static WARNED: Once = Once::new();
-    WARNED.call_once(|| {
-        tracing::warn!(
-            target: "fencepost",
-            "a CA of the system signed the server's certificate, and none in your default file of CAs; \
-             write `ca=system` if that is right, or else `ca=FILE`"
-        );
-    });
 }
 
 fn chains(

@@ -36,7 +36,7 @@ pub(super) fn policy(settings: &mut Settings<'_>, hosts: &[Host]) -> Result<Opti
 
     if policy.verify != Verify::None {
         if !url_names_ca {
-            add_outside_ca(settings, &mut policy);
+            policy.ca = outside_ca(settings)?;
         }
         if policy.crls.is_empty() {
             policy.crls = outside_crls(settings, &policy);
@@ -100,13 +100,15 @@ fn outside_identity(settings: &Settings<'_>, policy: &Policy) -> Result<Option<(
     })
 }
 
-fn add_outside_ca(settings: &Settings<'_>, policy: &mut Policy) {
+/// As in libpq, a `root.crt` replaces the system's CAs, and it must be sound if it exists.
+fn outside_ca(settings: &Settings<'_>) -> Result<Option<PathBuf>, Error> {
     if let Some(ca) = settings.outside_url("sslrootcert") {
-        policy.ca = (ca != "system").then(|| ca.into());
-    } else {
-        let default = settings.default_file("root.crt").map(PathBuf::from);
-        policy.ca = default.filter(|ca| is_usable(tls::authorities(Some(ca))));
-        policy.ca_is_default = policy.ca.is_some();
+        return Ok((ca != "system").then(|| ca.into()));
+    }
+    let Some(ca) = settings.default_file("root.crt").map(PathBuf::from) else { return Ok(None) };
+    match tls::authorities(Some(&ca)) {
+        Ok(_) => Ok(Some(ca)),
+        Err(error) => Err(error.advise("repair or remove that file, or write `ca=system` to trust the system's CAs")),
     }
 }
 

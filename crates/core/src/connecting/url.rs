@@ -88,6 +88,12 @@ impl StoreUrl {
             )));
         }
 
+        if text.split(':').next().is_some_and(|start| start.contains('=')) {
+            return Err(invalid(
+                "the store is given as a list of settings, as .NET and libpq have them, and not as a URL",
+            )
+            .advise("write it as in `postgres://USER@HOST/DATABASE`, `mysql://USER@HOST/DATABASE` or `redis://HOST`"));
+        }
         let (scheme, rest) = text
             .split_once(':')
             .ok_or_else(|| invalid("the store URL has no scheme; write it as in `file:/var/lock/app`"))?;

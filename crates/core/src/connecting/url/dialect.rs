@@ -21,6 +21,8 @@ pub enum Meaning {
     Alias(&'static str),
     /// A time limit that Fencepost has too. A bare number counts as seconds.
     Seconds,
+    /// A time limit that Fencepost has too. Other clients disagree on the unit of a bare number, so that is ignored.
+    IgnoredWithoutUnit,
     /// For each list of values, in any case, what it stands for: `OPTION=VALUE`, the word `verified`, both or nothing.
     /// With `verified`, no other option may turn off the check of the certificate. Other values are errors.
     Values(&'static [(&'static str, &'static str)]),
@@ -43,6 +45,12 @@ pub const SQL: &Dialect = &[
     // Rails
     ("pool max_connections min_connections checkout_timeout idle_timeout reaping_frequency", Meaning::Ignored),
     ("encoding collation reconnect prepared_statements statement_limit advisory_locks", Meaning::Ignored),
+    ("keepalive max_age pool_jitter query_cache connection_retries retry_deadline verify_timeout", Meaning::Ignored),
+    ("wait_timeout insert_returning migrations_paths database_tasks", Meaning::Ignored),
+    ("timeout", Meaning::IgnoredWithoutUnit),
+    // Ecto and golang-migrate
+    ("pool_count queue_target queue_interval idle_interval", Meaning::Ignored),
+    ("x-migrations-table x-migrations-table-quoted x-multi-statement x-statement-timeout", Meaning::Ignored),
     // Django and SQLAlchemy
     ("conn_max_age conn_health_checks atomic_requests autocommit disable_server_side_cursors", Meaning::Ignored),
     ("CONN_MAX_AGE ATOMIC_REQUESTS pool_size pool_recycle pool_pre_ping max_overflow async_fallback", Meaning::Ignored),
@@ -92,7 +100,8 @@ impl StoreUrl {
             Meaning::Ignored => Ok(()),
             Meaning::Alias(ours) => self.set(ours, value),
             Meaning::Seconds if value.parse::<f64>().is_ok() => self.set(name, value + "s"),
-            Meaning::Seconds => self.set(name, value),
+            Meaning::IgnoredWithoutUnit if value.parse::<u64>().is_ok_and(|number| number > 0) => Ok(()),
+            Meaning::Seconds | Meaning::IgnoredWithoutUnit => self.set(name, value),
             Meaning::Values(cases) => {
                 let case = cases.iter().find(|(values, _)| is_among(values, &value));
                 let Some((_, ours)) = case else {

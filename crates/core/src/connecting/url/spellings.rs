@@ -12,8 +12,9 @@ use super::{
 use crate::error::Error;
 
 /// Each scheme of Fencepost, and what others call it.
-const SCHEMES: [(&str, &str); 9] = [
+const SCHEMES: [(&str, &str); 10] = [
     ("postgres", "pgsql psql pg postgis timescale timescalegis pdo-pgsql pdo_pgsql"),
+    ("postgres", "ecto pgx pgx4 pgx5 postgres+advisory postgresql+advisory pgsql+advisory"),
     ("mysql", "mysql2 trilogy mysqli mysqlgis mysql-connector pdo-mysql pdo_mysql"),
     ("redis", "valkey rediscache hiredis tcp"),
     ("redis", SOCKETS),

@@ -161,7 +161,7 @@ install_packages() {
     [ "$(cat "$policy")" != "$ours" ] || as_root rm "$policy"
     for package; do
         case $package in
-        redis-server | postgresql | pgbouncer | etcd-server | nginx | haproxy | prometheus)
+        redis-server | postgresql | pgbouncer | pgpool2 | etcd-server | nginx | haproxy | prometheus)
             # There may be no systemd.
             if as_root systemctl disable "${package/etcd-server/etcd}" &>/dev/null; then
                 echo "The service of $package is disabled, and does not start at boot."

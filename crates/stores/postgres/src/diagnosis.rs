@@ -19,6 +19,7 @@ use crate::{
     record::one_value,
     room::Room,
     schemas::Schemas,
+    session::Session,
     snapshot,
     stamp::older_functions,
     statements::{self, VERSION},
@@ -58,7 +59,11 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
 
     let mut findings = vec![server.disk(), server.standbys()];
     findings.push(diagnosis::clocks(server.now_ms, before..=after).shown_by("server-clock-jumps"));
-    findings.push(if session.is_pooled() { pooler() } else { Finding::ok("pooler", "none") });
+    findings.push(if session.is_pooled() {
+        pooler()
+    } else {
+        connection.in_time(balancer(&session)).await.map_err(failed)?
+    });
     findings.push(connection.in_time(Room::read(&session)).await.map_err(failed)?.finding());
     findings.push(connection.in_time(snapshot::finding(&session)).await.map_err(failed)?);
     findings.push(server.time_limits(session.is_pooled(), connection.timeout()));
@@ -69,6 +74,14 @@ pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
     findings.extend(connection.in_time(Schemas::read(&session)).await.map_err(failed)?.finding());
     findings.extend(primaries(connection).await);
     Ok(findings)
+}
+
+/// Pgpool-II gives each client a session of its own, so it does not show as a pooler.
+async fn balancer(session: &Session) -> Result<Finding, Failure> {
+    Ok(match session.wire.pgpool_version().await {
+        Some(version) => Finding::ok("pooler", format!("Pgpool-II {version}, which this client asks for the primary")),
+        None => Finding::ok("pooler", "none"),
+    })
 }
 
 /// Whether several hosts of the URL take writes. Two hosts can lead to one server.

@@ -23,7 +23,7 @@ use tokio_postgres::{
 use crate::{
     failure::{self, Failure},
     statements::Statement,
-    wire::{Parameter, QueryError, Reply, Wire, has_tag},
+    wire::{ON_PRIMARY, Parameter, QueryError, Reply, Wire, has_tag},
 };
 
 /// Turns `synchronous_commit = off` into `on`, and lets the warning of an unconfirmed commit through. These run in a
@@ -117,7 +117,7 @@ impl Pooled {
 fn with_header(text: &str, parameters: usize, row_wait_ms: u128) -> String {
     let tag = parameters + 1;
     format!(
-        "WITH request AS ({text}\n) SELECT reply.*, pg_catalog.pg_postmaster_start_time(), ${tag} \
+        "{ON_PRIMARY}WITH request AS ({text}\n) SELECT reply.*, pg_catalog.pg_postmaster_start_time(), ${tag} \
          FROM (VALUES (0), (NULL)) AS step (most) \
          LEFT JOIN LATERAL (SELECT *, true FROM request LIMIT step.most) AS reply ON true \
          WHERE (SELECT pg_catalog.concat({DURABLE}, \

@@ -43,7 +43,7 @@ use crate::{
     pooled::{Handling, Pooled},
     statements::{self, STATEMENTS, Statement},
     tls::or_plain,
-    wire::{QueryError, Reply, Wire, tagged},
+    wire::{ON_PRIMARY, QueryError, Reply, Wire, tagged},
 };
 
 /// The `search_path` of our own statements. With the role's own path, every user who may create objects there could
@@ -215,10 +215,9 @@ impl Session {
             const SET_CHECK_INTERVAL: &str = "SELECT pg_catalog.set_config('client_connection_check_interval', '10s', false) \
                 WHERE pg_catalog.current_setting('client_connection_check_interval', true) IS NOT NULL";
 
-            let (ours, checked) = tokio::join!(
-                self.wire.client.query_typed(SET_LIMITS, &[]),
-                self.wire.client.query_typed(SET_CHECK_INTERVAL, &[])
-            );
+            let [limits, interval] = [SET_LIMITS, SET_CHECK_INTERVAL].map(|text| format!("{ON_PRIMARY}{text}"));
+            let client = &self.wire.client;
+            let (ours, checked) = tokio::join!(client.query_typed(&limits, &[]), client.query_typed(&interval, &[]));
             ours.map_err(failed)?;
             match checked {
                 Err(error) if error.code() != Some(&SqlState::INVALID_PARAMETER_VALUE) => return Err(failed(error)),

@@ -106,6 +106,14 @@ impl Wire {
         }
     }
 
+    /// The version of the Pgpool-II that this connection goes through. A server without one answers with an error.
+    pub(crate) async fn pgpool_version(&self) -> Option<String> {
+        self.client.simple_query("SHOW pool_version").await.ok()?.into_iter().find_map(|message| match message {
+            SimpleQueryMessage::Row(row) => Some(row.try_get(0).ok()??.to_owned()),
+            _ => None,
+        })
+    }
+
     pub(crate) fn next_tag(&self) -> i64 {
         self.next_tag.fetch_add(1, Relaxed)
     }
@@ -149,15 +157,19 @@ impl Wire {
     }
 }
 
+/// Pgpool-II sends any other query that seems to only read to a standby, which lags. The comment must come first:
+/// <https://www.pgpool.net/docs/latest/en/html/runtime-config-load-balancing.html>
+pub(crate) const ON_PRIMARY: &str = "/*NO LOAD BALANCE*/ ";
+
 /// Adds a last column to a `SELECT`, or to an `UPDATE` that ends with `RETURNING`. It repeats one more parameter.
 pub(crate) fn tagged(text: &str, parameters: usize) -> String {
     let tag = parameters + 1;
     // A subquery would add 3 percent to the call that takes a free lock.
     let is_call = text.ends_with(')') && !text.contains("FROM") && !text.contains("WHERE");
     if is_call || text.lines().any(|line| line.starts_with("UPDATE ")) {
-        format!("{}, ${tag}", text.trim_end())
+        format!("{ON_PRIMARY}{}, ${tag}", text.trim_end())
     } else {
-        format!("SELECT *, ${tag} FROM ({text}\n) AS reply")
+        format!("{ON_PRIMARY}SELECT *, ${tag} FROM ({text}\n) AS reply")
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn open(url: StoreUrl, namespace: &Namespace) -> Result<Baselin
     // permission to read it.
     let count = format!(
         "SELECT coalesce(sum(calls), 0)::bigint, coalesce(sum(wal_records), 0)::bigint FROM pg_stat_statements \
-         WHERE query LIKE 'SELECT%{0}.%(%' OR query LIKE 'WITH request%{0}.%(%' \
+         WHERE query ~ '^(/[*].*?[*]/ )?(SELECT|WITH request)' AND query LIKE '%{0}.%(%' \
          OR query LIKE '%UPDATE {0}.locks%RETURNING k.fence, $%'",
         server.config().schema
     );

@@ -20,6 +20,7 @@ mod holding;
 mod hot_locks;
 mod managed;
 mod opening;
+mod pgpool;
 mod planted;
 mod pooler;
 mod pruning;

@@ -18,7 +18,7 @@ async fn tls_checks_the_server() {
     let settings: Vec<String> = options.iter().map(|(option, file)| format!("{option}={}", files.at(file))).collect();
     let server = MysqlServer::start_with(&settings.iter().map(String::as_str).collect::<Vec<_>>());
     server.sql("SET GLOBAL require_secure_transport = ON");
-    let plain = open(&server.url()).await.unwrap_err();
+    let plain = open(&format!("{}?sslmode=disable", server.url())).await.unwrap_err();
     assert!(plain.to_string().contains("sslmode=verify-full"), "{plain}");
     let url = format!("{}?ca={}", server.url(), files.at("ca.pem"));
     let store = open(&url).await.unwrap();

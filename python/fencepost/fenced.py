@@ -21,7 +21,8 @@ _MAX_ARGUMENTS = 7990
 class FencedFile:
     """A file that an older holder of your lock can no longer write.
 
-    Its newest fence is kept in `.NAME.fence` beside it. Errors of the file system are raised as `OSError`.
+    Its newest fence is kept in `.NAME.fence` beside it. Errors of the file system are raised as `OSError`, and so is
+    the refusal of a symbolic link, which would have a fence of its own.
     """
 
     def __init__(self, path: str | os.PathLike[str]) -> None:

@@ -27,8 +27,8 @@ class Rate:
     `Rate(5, per="1d")` allows one request every 4.8 hours, and `burst=5` lets five come at once. The burst comes on top
     of the rate, so keep the sum of `count` and `burst` within a hard limit.
 
-    Give each rate its own key, such as `rate:mails:second` and `rate:mails:day`, because on a shared key the shorter
-    rate cancels the longer one.
+    Give each rate its own key, such as `rate:mails:second` and `rate:mails:day`. On a shared key, the shorter
+    rate cancels the longer one, so `ask` raises `Invalid` once a process has done that repeatedly.
     """
 
     def __init__(self, count: int, per: Span, *, burst: int = 1) -> None:
@@ -42,8 +42,11 @@ class Rate:
             raise Invalid(f"{count} at once would never be allowed; ask for 0 to {self._burst}, or raise the burst")
         return count
 
-    def _decide(self, allowed: int, micros: int, is_clamped: int = 0) -> Decision:
-        if is_clamped and (warning := self._native.clamping_warning()):
+    def _begin(self, key: object) -> None:
+        self._native.before_request(repr(key))
+
+    def _decide(self, key: object, allowed: int, micros: int, is_clamped: int = 0) -> Decision:
+        if is_clamped and (warning := self._native.after_clamping(repr(key))):
             logging.getLogger("fencepost").warning("%s", warning)
         return Decision(*self._native.decide(bool(allowed), micros))
 
@@ -79,6 +82,7 @@ class _Script:
         self._script = client.register_script(_native.RATE_SCRIPT)
 
     def _send(self, key: str, rate: Rate, count: int) -> Any:
+        rate._begin(key)
         return self._script([key], [*rate._native.micros, rate._checked(count)])
 
 
@@ -91,7 +95,7 @@ class RedisRates(_Script):
 
     def ask(self, key: str, rate: Rate, count: int = 1) -> Decision:
         """Decide whether `count` more requests are allowed under `key` now, and if so, count them all."""
-        return rate._decide(*self._send(key, rate, count))
+        return rate._decide(key, *self._send(key, rate, count))
 
 
 class AsyncRedisRates(_Script):
@@ -99,7 +103,7 @@ class AsyncRedisRates(_Script):
 
     async def ask(self, key: str, rate: Rate, count: int = 1) -> Decision:
         """Decide whether `count` more requests are allowed under `key` now, and if so, count them all."""
-        return rate._decide(*await self._send(key, rate, count))
+        return rate._decide(key, *await self._send(key, rate, count))
 
 
 class PostgresRates:
@@ -109,6 +113,7 @@ class PostgresRates:
         if not connection.autocommit:
             raise Invalid("all other clients would wait for this connection's commit; connect with `autocommit=True`")
         self._connection = connection
+        self._table = table
         *statements, self._cleanup = _native.rate_statements(table)
         self._create, self._count_request, self._read_backlog = map(_for_psycopg, statements)
         self._cleans_up = cleanup
@@ -120,6 +125,8 @@ class PostgresRates:
 
     def ask(self, key: str, rate: Rate, count: int = 1) -> Decision:
         """Decide whether `count` more requests are allowed under `key` now, and if so, count them all."""
+        row = (self._table, key)
+        rate._begin(row)
         interval, burst = rate._native.micros
         # All in microseconds. Each allowed request adds its cost to the key's backlog, which drains as time passes.
         # `_count_request` returns no row if the backlog would exceed the burst, which denies the request.
@@ -128,9 +135,9 @@ class PostgresRates:
         if backlog is not None:
             if backlog <= cost:  # the key was new or had expired
                 self._clean_up_now_and_then()
-            return rate._decide(True, max(burst - backlog, 0))
+            return rate._decide(row, True, max(burst - backlog, 0))
         backlog = self._query_backlog(self._read_backlog, {"1": key, "2": burst}) or 0
-        return rate._decide(False, max(min(backlog, burst) + cost - burst, 1), is_clamped=backlog > burst)
+        return rate._decide(row, False, max(min(backlog, burst) + cost - burst, 1), is_clamped=backlog > burst)
 
     def _clean_up_now_and_then(self) -> None:
         """Remove some expired keys in one call of 64. In a transaction, their rows would stay locked."""

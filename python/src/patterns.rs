@@ -40,9 +40,16 @@ impl Rate {
         fields(bindings::decide(self.0, allowed, micros))
     }
 
-    /// The warning for a key whose stored time lay beyond the burst, unless this process has logged it already.
-    fn clamping_warning(&self) -> Option<String> {
-        bindings::clamping_warning(self.0)
+    /// Raises `Invalid` if another rate of this process keeps cancelling this one on `key`.
+    fn before_request(&self, py: Python<'_>, key: &str) -> PyResult<()> {
+        bindings::before_request(key, self.0).map_err(|shared| errors::invalid(py, shared.to_string()))
+    }
+
+    /// Reports that the stored time of `key` lay beyond the burst. Raises `Invalid` if this process is the cause, and
+    /// otherwise returns a warning, unless it has been logged already.
+    fn after_clamping(&self, py: Python<'_>, key: &str) -> PyResult<Option<String>> {
+        bindings::after_clamping(key, self.0).map_err(|shared| errors::invalid(py, shared.to_string()))?;
+        Ok(bindings::clamping_warning(self.0))
     }
 
     /// Decides about so many `requests` at once, by the counters in `directory`.
@@ -125,7 +132,10 @@ where
     let work = async { Ok(tokio::task::spawn_blocking(work).await) };
     Call::translated(work, |py, ended| match ended.map_err(io::Error::from)? {
         Ok(value) => value.into_py_any(py),
-        Err(Refused::Failed(error)) => Err(error.into()),
+        Err(Refused::Failed(error)) => match error.downcast::<bindings::SharedKey>() {
+            Ok(shared) => Err(errors::invalid(py, shared.to_string())),
+            Err(error) => Err(error.into()),
+        },
         Err(stale) => Err(errors::stale(py, stale.to_string())),
     })
 }

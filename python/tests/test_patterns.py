@@ -47,6 +47,9 @@ def test_a_file_rejects_an_older_holder(leases: Leases, tmp_path: Path) -> None:
     assert file.remove(newer)
     with pytest.raises(FileNotFoundError):
         FencedFile(tmp_path / "missing/state").read(newer)
+    (tmp_path / "link").symlink_to("state")
+    with pytest.raises(OSError, match="symbolic link"):
+        FencedFile(tmp_path / "link").write(older, b"late")
 
 
 @pytest.mark.parametrize("protocol", [2, 3])
@@ -140,9 +143,22 @@ def test_the_rate_of_the_manual_keeps_its_daily_limit(redis_url: str) -> None:
     assert 0 < sent <= 100
 
 
-def test_two_rates_on_one_key_cause_one_warning(ask: Any, namespace: str, caplog: pytest.LogCaptureFixture) -> None:
-    rates = [Rate(next(_UNUSED_COUNTS), "1m"), Rate(5, "1d", burst=5)]
-    for rate in rates * 3:
+def test_two_rates_on_one_key_let_no_more_through(ask: Any, namespace: str) -> None:
+    second, day = Rate(100, "1s"), Rate(5, "1d", burst=5)
+    outcomes: list[object] = []
+    for _ in range(30):
+        try:
+            outcomes.append(bool(ask(namespace, second) and ask(namespace, day)))
+        except fencepost.Invalid as error:
+            outcomes.append(str(error))
+        time.sleep(0.015)
+    assert 0 < outcomes.count(True) <= 5
+    assert "two rates on one key" in str(outcomes[-1])
+
+
+def test_a_changed_rate_goes_on_with_one_warning(ask: Any, namespace: str, caplog: pytest.LogCaptureFixture) -> None:
+    old, new = Rate(5, "1d", burst=5), Rate(next(_UNUSED_COUNTS), "1m")
+    for rate in (old, new, old, new, new):  # a slow request still has the old rate
         ask(namespace, rate)
     until(lambda: "a key of its own" in caplog.text)
     assert caplog.text.count("a key of its own") == 1

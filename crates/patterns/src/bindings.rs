@@ -1,5 +1,6 @@
 //! For the Python package, which sends these scripts and statements through the user's own connection.
 
+pub use crate::rate::shared_keys::{SharedKey, after_clamping, before_request};
 use crate::rate::{Decision, Rate, postgres::Rates};
 
 pub const FENCED_CALL: &str = include_str!("scripts/fenced_call.lua");

@@ -11,7 +11,8 @@
 //! | [`rate::file`](mod@file), on Linux | the machine's clock since its start, which counts time asleep | `kill -9`; a restart of the machine begins anew |
 //!
 //! **Give each rate a key of its own.** If two rates share a key, the one with the shorter burst cancels the other's
-//! limit. A process logs a warning the first time that this happens to a rate.
+//! limit, so `ask` fails once a process has done that repeatedly. Rates of different processes look like a rate that is
+//! being changed, and only cause a warning.
 //!
 //! # How it works
 //!
@@ -34,6 +35,7 @@ pub mod file;
 pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;
+pub(crate) mod shared_keys;
 
 use std::{
     fmt,

@@ -4,6 +4,8 @@
 //!
 //! **The fence is in a record beside the file,** see `record.rs`. Rejected: the fence inside the file, which would
 //! force a format on its content; a conditional rename, which no file system has.
+//!
+//! **A symbolic link is refused.** Rejected: resolving it, which would use another record than older programs do.
 
 use std::{
     io,
@@ -63,8 +65,8 @@ pub struct FencedFile {
 impl FencedFile {
     /// Refers to the file at `path`. The file need not exist yet, but its directory must.
     ///
-    /// Don't pass a symbolic link to the file. The link would have a fence of its own, and a write would replace it
-    /// with a regular file.
+    /// If `path` is a symbolic link, every call fails with [`io::ErrorKind::InvalidInput`], because the link would have
+    /// a fence of its own. Links among the directories above it are fine.
     pub fn at(path: impl Into<PathBuf>) -> Self {
         let path = path.into();
         let record = record::beside(&path, "fence");
@@ -79,7 +81,7 @@ impl FencedFile {
     /// # Errors
     /// Fails with [`Refused::Stale`] if the file has seen a newer fence.
     pub fn advance(&self, fence: Fence) -> Result<Option<Vec<u8>>, Refused<io::Error>> {
-        step(&self.record, fence, || record::content(&self.path))
+        self.step(fence, || record::content(&self.path))
     }
 
     /// Atomically replaces the file's content.
@@ -87,7 +89,7 @@ impl FencedFile {
     /// # Errors
     /// Fails with [`Refused::Stale`] if the file has seen a newer fence.
     pub fn replace(&self, fence: Fence, content: &[u8]) -> Result<(), Refused<io::Error>> {
-        step(&self.record, fence, || record::replace(&self.path, &[content]))
+        self.step(fence, || record::replace(&self.path, &[content]))
     }
 
     /// Deletes the file but keeps its newest fence, and returns whether the file existed.
@@ -95,7 +97,12 @@ impl FencedFile {
     /// # Errors
     /// Fails with [`Refused::Stale`] if the file has seen a newer fence.
     pub fn remove(&self, fence: Fence) -> Result<bool, Refused<io::Error>> {
-        step(&self.record, fence, || record::remove(&self.path))
+        self.step(fence, || record::remove(&self.path))
+    }
+
+    fn step<T>(&self, fence: Fence, work: impl FnOnce() -> io::Result<T>) -> Result<T, Refused<io::Error>> {
+        refuse_link(&self.path)?;
+        step(&self.record, fence, work)
     }
 }
 
@@ -154,16 +161,17 @@ impl FencedDirectory {
     ///
     /// # Errors
     /// Fails with [`Refused::Stale`] if the directory has seen a newer fence. Other errors are the same as for
-    /// [`read`](Self::read).
+    /// [`read`](Self::read), and a symbolic link is invalid too, because the write would not reach its target.
     pub fn replace(&self, fence: Fence, name: &str, content: &[u8]) -> Result<(), Refused<io::Error>> {
         let path = self.file(name)?;
+        refuse_link(&path)?;
         step(&self.record, fence, || record::replace(&path, &[content]))
     }
 
     /// Deletes the file `name`, and returns whether it existed.
     ///
     /// # Errors
-    /// The same as for [`replace`](Self::replace).
+    /// The same as for [`replace`](Self::replace), except that it can delete a symbolic link.
     pub fn remove(&self, fence: Fence, name: &str) -> Result<bool, Refused<io::Error>> {
         let path = self.file(name)?;
         step(&self.record, fence, || record::remove(&path))
@@ -177,6 +185,17 @@ impl FencedDirectory {
         }
         Ok(self.path.join(name))
     }
+}
+
+fn refuse_link(path: &Path) -> io::Result<()> {
+    let Ok(target) = path.read_link() else { return Ok(()) };
+    let message = format!(
+        "{} is a symbolic link, which has another fence than its target and which a write would replace, so nothing was \
+         changed; use the path {} in all programs",
+        path.display(),
+        path.with_file_name(target).display()
+    );
+    Err(io::Error::new(io::ErrorKind::InvalidInput, message))
 }
 
 /// Checks the fence and runs `work` while the record is locked, so no newer holder can advance in between.

@@ -11,7 +11,10 @@ use fencepost_core::{
     clock::{BootClock, Clock},
 };
 
-use super::{Decision, Rate, is_cleanup_due};
+use super::{
+    Decision, Rate, is_cleanup_due,
+    shared_keys::{self, SharedKey},
+};
 use crate::{file_lock, os};
 
 /// The file that says where the cleanup continues. No key has a file with a dot.
@@ -49,14 +52,16 @@ impl Rates {
     /// A key can have up to 200 bytes once it is encoded as a file name.
     ///
     /// # Errors
-    /// Fails with [`io::ErrorKind::InvalidInput`] if the key is empty or too long, with [`io::ErrorKind::TimedOut`] if
-    /// another process is stuck in the middle of a call, or with [`io::ErrorKind::InvalidData`] if the key's file was
-    /// not written by a rate limit. Other I/O errors are passed on. After any error, nothing was counted.
+    /// Fails with [`io::ErrorKind::InvalidInput`] if the key is empty or too long or this process keeps using it with
+    /// two rates, with [`io::ErrorKind::TimedOut`] if another process is stuck in the middle of a call, or with
+    /// [`io::ErrorKind::InvalidData`] if the key's file was not written by a rate limit. Other I/O errors are passed
+    /// on. After any error, nothing was counted.
     pub fn ask(&self, key: &str, rate: Rate, count: u32) -> io::Result<Decision> {
         let path = self.directory.join(file_lock::file_name(key)?);
         if let Some(denied) = rate.deny_above_burst(count) {
             return Ok(denied);
         }
+        shared_keys::before_request(&path, rate).map_err(refusal)?;
         let boot = BootClock.boot_id()?;
         let decision = step(&path, rate, count, &boot)?;
         let had_whole_burst = decision == Decision::Through { left: rate.burst - count };
@@ -154,9 +159,14 @@ fn step(path: &Path, rate: Rate, count: u32, boot: &str) -> io::Result<Decision>
     drop(file); // a slow log must not block the other processes
 
     if is_clamped {
+        shared_keys::after_clamping(path, rate).map_err(refusal)?;
         rate.warn_of_clamping();
     }
     Ok(rate.decide(through, left.abs()))
+}
+
+fn refusal(shared: SharedKey) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidInput, shared)
 }
 
 #[cfg(test)]

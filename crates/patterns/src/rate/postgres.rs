@@ -25,7 +25,10 @@
 
 use tokio_postgres::{GenericClient, Statement, ToStatement};
 
-use super::{Decision, Rate, is_cleanup_due};
+use super::{
+    Decision, Rate, is_cleanup_due,
+    shared_keys::{self, SharedKey},
+};
 use crate::{
     atomic::postgres::PgResult,
     table::{literal, quoted_table},
@@ -101,11 +104,18 @@ impl<S: ToStatement + Send + Sync> Rates<S> {
     /// It usually takes one statement. A denied request needs a second one to compute the wait, and occasionally a
     /// second one removes expired rows.
     ///
+    /// # Errors
+    /// Fails with the SQLSTATE `22023` if this process keeps using the key with two rates.
+    ///
     /// # Cancel safety
     /// If you drop the future or the connection fails, the request may or may not have been counted.
     pub async fn ask<C: GenericClient>(&self, client: &C, key: &str, rate: Rate, count: u32) -> PgResult<Decision> {
         if let Some(denied) = rate.deny_above_burst(count) {
             return Ok(denied);
+        }
+
+        if let Err(shared) = shared_keys::before_request((&self.table, key), rate) {
+            raise(client, shared).await?;
         }
 
         let cost = rate.interval_micros() * i64::from(count);
@@ -122,10 +132,19 @@ impl<S: ToStatement + Send + Sync> Rates<S> {
         let row = client.query_opt(&self.read_backlog, &[&key, &burst]).await?;
         let backlog: i64 = row.map_or(Ok(0), |row| row.try_get(0))?;
         if backlog > burst {
+            if let Err(shared) = shared_keys::after_clamping((&self.table, key), rate) {
+                raise(client, shared).await?;
+            }
             rate.warn_of_clamping();
         }
         Ok(Decision::denied_for((backlog.min(burst) + cost - burst).max(1)))
     }
+}
+
+/// Lets the server raise the error, since `tokio_postgres` has no public way to construct one.
+async fn raise<C: GenericClient>(client: &C, shared: SharedKey) -> PgResult<()> {
+    let block = format!("BEGIN RAISE invalid_parameter_value USING MESSAGE = {}; END", literal(&shared.to_string()));
+    client.batch_execute(&format!("DO {}", literal(&block))).await
 }
 
 /// Deletes the expired rows in about four pages, if `condition` holds. It waits neither for a row nor for the disk, and

@@ -13,9 +13,12 @@
 
 use std::sync::LazyLock;
 
-use redis::{RedisResult, aio::ConnectionLike};
+use redis::{ErrorKind, RedisError, RedisResult, aio::ConnectionLike};
 
-use super::{Decision, Rate};
+use super::{
+    Decision, Rate,
+    shared_keys::{self, SharedKey},
+};
 use crate::script::Script;
 
 static RATE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../scripts/rate.lua")));
@@ -27,6 +30,7 @@ static RATE: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../sc
 ///
 /// # Errors
 /// Fails if the key holds a value that was not written by a rate limit, and leaves that value unchanged.
+/// Also fails if this process keeps using the key with two rates.
 ///
 /// # Cancel safety
 /// If you drop the future or the connection fails, the request may or may not have been counted.
@@ -34,12 +38,18 @@ pub async fn ask<C: ConnectionLike>(connection: &mut C, key: &str, rate: Rate, c
     if let Some(denied) = rate.deny_above_burst(count) {
         return Ok(denied);
     }
+    shared_keys::before_request(key, rate).map_err(refusal)?;
     let interval = rate.interval_micros();
     let burst = rate.burst_micros();
     let (through, micros, is_clamped): (bool, i64, bool) =
         RATE.on(&[key]).arg(interval).arg(burst).arg(count).invoke(connection).await?;
     if is_clamped {
+        shared_keys::after_clamping(key, rate).map_err(refusal)?;
         rate.warn_of_clamping();
     }
     Ok(rate.decide(through, micros))
+}
+
+fn refusal(shared: SharedKey) -> RedisError {
+    RedisError::from((ErrorKind::InvalidClientConfig, "the rate limit cannot hold", shared.to_string()))
 }

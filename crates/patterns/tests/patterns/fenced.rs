@@ -366,6 +366,28 @@ fn f1_nobody_advances_in_the_midst_of_a_step() {
     assert_eq!(std::fs::read(&path).unwrap(), b"newer");
 }
 
+#[test]
+fn f1_a_symbolic_link_is_no_way_around_the_fence() {
+    let directory = tempfile::tempdir().unwrap();
+    let [real, link, here] = ["real", "link", "here"].map(|name| directory.path().join(name));
+    std::os::unix::fs::symlink("real", &link).unwrap();
+    std::os::unix::fs::symlink(".", &here).unwrap();
+    FencedFile::at(here.join("real")).replace(fence(2), b"newer").unwrap();
+
+    let file = FencedFile::at(&link);
+    for refused in [
+        file.advance(fence(1)).map(drop),
+        file.replace(fence(1), b"late"),
+        file.remove(fence(1)).map(drop),
+        FencedDirectory::at(directory.path()).replace(fence(1), "link", b"late"),
+    ] {
+        let advice = format!("use the path {}", real.display());
+        assert_matches!(refused, Err(Refused::Failed(error)) if error.to_string().contains(&advice));
+    }
+    assert_eq!(std::fs::read(&link).unwrap(), b"newer");
+    assert_matches!(FencedFile::at(real).replace(fence(1), b"late"), Err(Refused::Stale { .. }));
+}
+
 /// A store whose object another client writes whenever it is read.
 #[derive(Debug)]
 struct Contended(Arc<DirectoryObjects>);

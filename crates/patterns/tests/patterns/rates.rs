@@ -46,10 +46,17 @@ impl Limiter {
     }
 
     async fn ask(&mut self, key: &str, rate: Rate, count: u32) -> Decision {
+        self.try_ask(key, rate, count).await.unwrap()
+    }
+
+    async fn try_ask(&mut self, key: &str, rate: Rate, count: u32) -> Result<Decision, String> {
         match self {
-            Self::Redis(redis) => rate::redis::ask(redis, key, rate, count).await.unwrap(),
-            Self::Postgres(client) => rate::postgres::Rates::of("rates").ask(client, key, rate, count).await.unwrap(),
-            Self::File(rates) => rates.ask(key, rate, count).unwrap(),
+            Self::Redis(redis) => rate::redis::ask(redis, key, rate, count).await.map_err(|error| error.to_string()),
+            Self::Postgres(client) => {
+                let asked = rate::postgres::Rates::of("rates").ask(client, key, rate, count).await;
+                asked.map_err(|error| format!("{error:?}"))
+            }
+            Self::File(rates) => rates.ask(key, rate, count).map_err(|error| error.to_string()),
         }
     }
 }
@@ -285,7 +292,7 @@ fn a_foreign_file_stays() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL, Redis"]
-async fn two_rates_on_one_key_cause_one_warning() {
+async fn two_rates_on_one_key_are_refused_and_a_changed_rate_goes_on() {
     let server = RedisServer::start();
     let database = Database::new();
     database.sql(&rate::postgres::Rates::of("rates").script());
@@ -297,12 +304,23 @@ async fn two_rates_on_one_key_cause_one_warning() {
         let log = ClientLog::begin();
         let mut limiter = Limiter::at(place).await;
         let short = Rate::new(count, Duration::from_secs(60), 1).unwrap(); // a process warns once for each rate
-        for (keys, warnings) in [(["minute", "day"], 0), (["both", "both"], 1)] {
-            for _ in 0..7 {
-                let _ = limiter.ask(keys[0], short, 1).await;
-                let _ = limiter.ask(keys[1], daily, 1).await;
-            }
-            assert_eq!(log.warnings("a key of its own"), warnings, "{place:?}");
+        for _ in 0..7 {
+            let _ = limiter.ask("minute", short, 1).await;
+            let _ = limiter.ask("day", daily, 1).await;
+        }
+        assert_eq!(log.warnings("a key of its own"), 0, "{place:?}");
+
+        for rate in [daily, short, daily, short, short] {
+            let _ = limiter.ask("changed", rate, 1).await;
+        }
+        assert_eq!(log.warnings("a key of its own"), 1, "{place:?}");
+
+        for rate in [short, daily, short, daily, short, daily] {
+            let _ = limiter.ask("both", rate, 1).await;
+        }
+        for rate in [short, daily] {
+            let error = limiter.try_ask("both", rate, 1).await.unwrap_err();
+            assert!(error.contains("two rates on one key"), "{place:?}: {error}");
         }
     }
 }

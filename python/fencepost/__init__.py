@@ -20,6 +20,7 @@ from fencepost._metrics import MetricEvent, metrics, on_metric
 from fencepost._options import Span
 from fencepost._process import opens
 from fencepost._scheduled import Tick, current_tick
+from fencepost._values import EMPTY
 from fencepost.errors import (
     Busy,
     Denied,
@@ -39,6 +40,7 @@ from fencepost.states import Holder, Leader, LockState, Waiter
 __version__ = _native.VERSION
 
 __all__ = [
+    "EMPTY",
     "Busy",
     "Cell",
     "Denied",

@@ -22,7 +22,7 @@ from fencepost._holds import Hold, refuse_blocked_holder, refuse_deadlock
 from fencepost._leases import logger
 from fencepost._options import Span
 from fencepost._transactions import TransactionGuard, refuse_atomic_block
-from fencepost._values import Codec, decode, encode
+from fencepost._values import Codec, decode, encode, encode_exactly
 from fencepost.errors import Busy, Error, Invalid, Lost, NoResult, Unavailable, _with_status
 
 _CLOSE_FIRST = "; await `locks.aio.close()` before the event loop ends, with enough `stop_timeout`"
@@ -149,7 +149,7 @@ class Once:
 
     def _encode(self, result: object) -> str | None:
         try:
-            return encode(self._codec[0](result) if self._codec else result)
+            return encode(self._codec[0](result)) if self._codec else encode_exactly(result)
         except Exception as unfit:
             logger.warning("%s; give `once` a `codec` that can convert the result", unfit)
             return None

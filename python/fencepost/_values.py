@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import enum
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
-from typing import Any, TypedDict, TypeVar, Union
+from typing import Any, Final, TypedDict, TypeVar, Union
 
 from fencepost._options import Span
 from fencepost.errors import Invalid
@@ -17,6 +18,14 @@ Plain = TypeVar("Plain", bound=Union[str, int, float, None])
 
 Codec = tuple[Callable[[Result], object], Callable[[Any], Result]]
 """Two functions: from a result to a JSON value, and back."""
+
+
+class _Empty(enum.Enum):
+    EMPTY = enum.auto()
+
+
+EMPTY: Final = _Empty.EMPTY
+"""Return this from the function of a cell's `update` to empty the cell."""
 
 
 class OnceOptions(TypedDict, total=False):
@@ -53,20 +62,36 @@ def decode(text: str) -> Any:
     return json.loads(text, parse_float=_exact_number)
 
 
-def encode_for_cell(value: object) -> str:
-    """Like `encode`, but refuse what the next update would not find: large numbers, and keys that become strings."""
-    text, parts = encode(value), [value]
-    while parts:
-        part = parts.pop()
-        if isinstance(part, dict):
-            if not all(isinstance(key, str) for key in part):
-                raise Invalid("a key in the value is not a string, and would come back as one; convert it with `str`")
-            parts.extend(part.values())
-        elif isinstance(part, (list, tuple)):
-            parts.extend(part)
-        elif isinstance(part, int) and not -(2**63) <= part < 2**64:
+def encode_exactly(value: object) -> str:
+    """Like `encode`, but refuse keys that JSON would turn into strings, under which the program would find nothing."""
+    text = encode(value)  # first, since it refuses cycles
+    if any(not isinstance(key, str) for part in _parts(value) if isinstance(part, dict) for key in part):
+        raise Invalid("a key in the value is not a string, and would come back as one; convert it with `str`")
+    return text
+
+
+def encode_for_cell(value: object) -> str | None:
+    """Return the text for the new value of a cell, or None to empty it. Refuse what the next update would not find."""
+    if value is EMPTY:
+        return None
+    if value is None:
+        raise Invalid(
+            "the function of `update` has returned None, so the cell was not changed; return the new value, "
+            "or `fencepost.EMPTY` to empty the cell"
+        )
+    text = encode_exactly(value)
+    for part in _parts(value):
+        if isinstance(part, int) and not -(2**63) <= part < 2**64:
             raise Invalid(f"{part} needs more than 64 bits; store it as a string")
     return text
+
+
+def _parts(value: object) -> Iterator[object]:
+    pending = [value]
+    while pending:
+        yield (part := pending.pop())
+        if isinstance(part, (dict, list, tuple)):
+            pending.extend(part.values() if isinstance(part, dict) else part)
 
 
 def _exact_number(digits: str) -> float | Decimal:

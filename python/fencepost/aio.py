@@ -27,7 +27,7 @@ from fencepost._requests import BaseElection
 from fencepost._resuming import AsyncResuming
 from fencepost._stopping import Stopper
 from fencepost._tasks import until_ended
-from fencepost._values import AioOnceOptions, Codec, Plain, encode_for_cell
+from fencepost._values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
 from fencepost.errors import Busy, Error, Lost
 from fencepost.states import Leader, LockState
 
@@ -290,23 +290,23 @@ class Cell:
     async def update(self, change: Callable[[Any], Any]) -> Any:
         """Atomically replace the value with `change(value)`, and return the new value.
 
-        `change` gets None if the cell is empty, and can return None to empty it. If another client writes in between,
-        `change` is called again with the newer value, so it should have no side effects. If it raises, the cell stays
-        as it is.
+        `change` gets None if the cell is empty, and can return `fencepost.EMPTY` to empty it. If another client writes
+        in between, `change` is called again with the newer value, so it should have no side effects. If it raises, the
+        cell stays as it is. So it does if `change` returns None, as `list.append` does, and the call raises `Invalid`.
         """
         pause = 0.0
         while True:
             value, seen = await run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
-            text = None if new is None else encode_for_cell(new)
+            text = encode_for_cell(new)
             if await run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
-                return new
+                return None if new is EMPTY else new
             pause = min(0.02, pause + 0.0002)
             await asyncio.sleep(random.uniform(0, pause))
 
     async def write(self, value: Any) -> None:
         """Overwrite the value, or remove it by passing None. If the new value depends on the old one, use `update`."""
-        await self.update(lambda _: value)
+        await self.update(lambda _: EMPTY if value is None else value)
 
 
 class Locks(Jobs[Lock]):
@@ -514,9 +514,9 @@ class Locks(Jobs[Lock]):
     async def close(self, *, stop_timeout: Span = 20) -> None:
         """Release all locks of this client and close its connections, as the end of an `async with` block does.
 
-        It first waits up to `stop_timeout` for the work of `once`, and then cancels what is still
-        running. Meanwhile, a call that would begin such work raises `Unavailable`. If you cancel `close`, it stops
-        waiting but still closes the client.
+        It first waits up to `stop_timeout` for the work of `once` and for other tasks that hold locks, and then cancels
+        what is still running. Meanwhile, a call that would begin the work of `once` raises `Unavailable`. If you cancel
+        `close`, it stops waiting but still closes the client.
         """
         await _shielded.close(self._client, _native.seconds(stop_timeout))
 

@@ -24,7 +24,7 @@ from fencepost._once import Once
 from fencepost._options import Span, options
 from fencepost._requests import BaseElection
 from fencepost._resuming import Resuming
-from fencepost._values import Codec, OnceOptions, Plain, encode_for_cell
+from fencepost._values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
 from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Busy, Error, Lost
 from fencepost.states import Leader, LockState
@@ -240,23 +240,23 @@ class Cell:
     def update(self, change: Callable[[Any], Any]) -> Any:
         """Atomically replace the value with `change(value)`, and return the new value.
 
-        `change` gets None if the cell is empty, and can return None to empty it. If another client writes in between,
-        `change` is called again with the newer value, so it should have no side effects. If it raises, the cell stays
-        as it is.
+        `change` gets None if the cell is empty, and can return `fencepost.EMPTY` to empty it. If another client writes
+        in between, `change` is called again with the newer value, so it should have no side effects. If it raises, the
+        cell stays as it is. So it does if `change` returns None, as `list.append` does, and the call raises `Invalid`.
         """
         pause = 0.0
         while True:
             value, seen = run(_native.read_cell(self._client, self._name))
             new = change(value and json.loads(value))
-            text = None if new is None else encode_for_cell(new)
+            text = encode_for_cell(new)
             if run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
-                return new
+                return None if new is EMPTY else new
             pause = min(0.02, pause + 0.0002)
             time.sleep(random.uniform(0, pause))
 
     def write(self, value: Any) -> None:
         """Overwrite the value, or remove it by passing None. If the new value depends on the old one, use `update`."""
-        self.update(lambda _: value)
+        self.update(lambda _: EMPTY if value is None else value)
 
 
 class Locks(Jobs[Lock]):
@@ -460,6 +460,9 @@ class Locks(Jobs[Lock]):
 
     def close(self) -> None:
         """Release all locks of this client and close its connections, as the end of a `with` block does.
+
+        Other threads first get 10 s to finish their work. If one takes longer, it gets `Lost`, and its lock stays held
+        until it leaves its block or the TTL ends.
 
         This cannot wait for the work of `aio.once`, so await `locks.aio.close()` if you use that.
         """

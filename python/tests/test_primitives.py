@@ -51,6 +51,19 @@ def test_a_cell_changes_by_compare_and_set(locks: fencepost.Locks) -> None:
     assert stock.read() is None
 
 
+@pytest.mark.quick
+def test_an_update_empties_a_cell_only_on_purpose() -> None:
+    locks = fencepost.open("memory:emptied")
+    cell = locks.cell("a")
+    for update in (cell.update, lambda change: asyncio.run(locks.aio.cell("a").update(change))):
+        cell.write([1, 2])
+        with pytest.raises(fencepost.Invalid, match=r"`fencepost\.EMPTY`"):
+            update(lambda items: items.append(3))
+        assert cell.read() == [1, 2]
+        assert update(lambda _: fencepost.EMPTY) is None
+        assert cell.read() is None
+
+
 def test_a_write_during_the_pause_after_a_conflict_is_no_new_conflict(monkeypatch: pytest.MonkeyPatch) -> None:
     cell = fencepost.open("memory:pauses").cell("c")
     seen: list[int | None] = []
@@ -129,7 +142,7 @@ def test_once_waits_without_a_limit_if_wait_is_none(redis_locks: fencepost.Locks
     assert results == [1]
 
 
-@pytest.mark.parametrize("result", [object(), "\udcff"], ids=["object", "surrogate"])
+@pytest.mark.parametrize("result", [object(), "\udcff", [{42: "paid"}]], ids=["object", "surrogate", "key"])
 def test_a_result_that_cannot_be_kept_is_not_computed_twice(
     redis_locks: fencepost.Locks, caplog: pytest.LogCaptureFixture, result: object
 ) -> None:

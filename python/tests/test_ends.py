@@ -9,6 +9,7 @@ import inspect
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import fastapi
@@ -208,3 +209,32 @@ def test_a_loss_in_a_dependency_stops_a_coroutine_and_lets_a_thread_finish(
     with pytest.raises(fencepost.Lost), TestClient(app) as client:
         client.get(path)
     assert steps == expected
+
+
+@pytest.mark.parametrize("worker", ["thread", "task"])
+def test_close_lets_other_work_finish_under_its_lock(tmp_path: Path, worker: str) -> None:
+    locks, observer = (fencepost.open(f"file:{tmp_path}") for _ in range(2))
+    begun = threading.Event()
+
+    def work() -> bool:
+        begun.set()
+        until(lambda: not observer.state("own").holders)  # `close` has begun, and has released its caller's lock
+        return bool(observer.state("a").holders)
+
+    def beside_a_thread() -> bool:
+        with ThreadPoolExecutor(1) as pool:
+            locks.lock("own").acquire()
+            working = pool.submit(locks.exclusive("a")(work))
+            until(begun.is_set)
+            locks.close()
+            return working.result()
+
+    async def beside_a_task() -> bool:
+        await locks.aio.lock("own").acquire()
+        working = asyncio.ensure_future(locks.aio.exclusive("a")(asyncio.to_thread)(work))
+        await asyncio.to_thread(until, begun.is_set)
+        await locks.aio.close()
+        return await working
+
+    assert beside_a_thread() if worker == "thread" else asyncio.run(beside_a_task())
+    assert not observer.states()

@@ -11,7 +11,7 @@ def pay(account, key, body):  # returns the HTTP status and the receipt
         return 400, None
     account = urllib.parse.quote(str(account), safe="")
     key = f"payments/{account}/{key}"  # two customers can choose the same key
-    try:  # asyncio needs `locks.aio.once` with `shield=True`, and `locks.aio.close()` at shutdown
+    try:  # asyncio needs `locks.aio.once`, and `locks.aio.close()` at shutdown
         return 200, locks.once(key, lambda: charge(body, idempotency_key=key), payload=body, wait=10)
     except fencepost.Error as error:
         if error.http_status is None:

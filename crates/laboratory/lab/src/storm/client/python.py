@@ -114,7 +114,10 @@ class Task:
         time.sleep(self.random.uniform(0, TTL * 1.4 if self.random.random() < 0.03 else 0.12))
         self.prove(lease)
         self.report("releasing", lock=lease.name)
-        if lease.release():
+        is_released = False
+        with contextlib.suppress(fencepost.Lost):
+            is_released = lease.release()
+        if is_released:
             self.report("released", lock=lease.name)
         else:
             self.report("lost", lock=lease.name, why="the release did not find the lease")

@@ -96,7 +96,10 @@ impl Acquire {
     async fn run(&self, wait: Wait) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
         tokio::select! {
             biased;
-            error = self.client.closing() => Err(error),
+            error = self.client.closing() => {
+                let has_asked = self.with_progress(|progress| progress.last_request.is_some());
+                Err(if has_asked { error } else { error.not_applied() })
+            }
             outcome = self.claim_with_retries(wait) => outcome,
             span = self.waiting_time_over(wait) => self.timed_out(span),
         }

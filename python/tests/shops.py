@@ -109,7 +109,7 @@ class Shop:
         async def add() -> None:
             async with (
                 AsyncSession(create_async_engine(address, poolclass=sa.NullPool)) as session,
-                locks.aio.lock("orders/42") as lease,
+                locks.aio.lock("orders/42", check_manually=True) as lease,  # only the fence may stop it
                 fencepost.sqlalchemy.fenced_async(session, lease, sa.select(Order).filter_by(id=42)),
             ):
                 order = await session.get_one(Order, 42)

@@ -34,8 +34,9 @@ def test_errors_and_reprs_are_masked_and_attributes_are_exact() -> None:
 
 def test_warnings_and_log_records_are_masked(caplog: pytest.LogCaptureFixture) -> None:
     locks = fencepost.open("memory:masked-warnings")
-    with pytest.warns(fencepost.LockWarning) as warned:
-        locks.lock(NAME).acquire()
+    reader = locks.read_write(NAME).read()
+    with pytest.warns(fencepost.LockWarning) as warned, reader, reader:
+        pass
 
     async def cancel_the_work() -> None:
         has_begun = asyncio.Event()
@@ -44,7 +45,7 @@ def test_warnings_and_log_records_are_masked(caplog: pytest.LogCaptureFixture) -
             has_begun.set()
             await asyncio.Event().wait()
 
-        call = asyncio.ensure_future(locks.aio.once(NAME, work))
+        call = asyncio.ensure_future(locks.aio.once(NAME, work, shield=False))
         await asyncio.wait_for(has_begun.wait(), 60)
         call.cancel()
         with contextlib.suppress(asyncio.CancelledError):

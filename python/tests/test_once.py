@@ -13,7 +13,7 @@ from unittest import mock
 
 import anyio
 import pytest
-from conftest import Servers
+from conftest import Servers, until
 from shops import Shop
 
 import fencepost
@@ -130,11 +130,11 @@ def test_the_refusal_of_a_generator_says_that_a_retry_repeats_the_work(once: Cal
             once("a", work)
 
 
-def test_a_payload_of_another_type_gets_advice(once: Call) -> None:
-    for payload in ({"a": 1}, {}, ["a"], 7):
-        with pytest.raises(TypeError, match=r"`payload` must be .*sort_keys=True"):
-            once("a", lambda: 1, payload=payload)
-    for same in ("a", b"a", bytearray(b"a"), memoryview(b"a"), [97]):
+def test_a_payload_is_bytes_or_json(once: Call) -> None:
+    for payload in ({"a"}, object(), [float("nan")]):
+        with pytest.raises(fencepost.Invalid, match="JSON"):
+            once("a", lambda: 2, payload=payload)
+    for same in ("a", b"a", bytearray(b"a"), memoryview(b"a")):
         assert once("a", lambda: 1, payload=same) == 1
 
 
@@ -283,17 +283,20 @@ def test_the_caller_gets_a_loss_if_cancelled_work_outlasts_the_close(
     asyncio.run(main())
 
 
-def test_a_cancelled_close_stops_the_work_and_releases(locks: fencepost.Locks, fencepost_store: MemoryStore) -> None:
+def test_a_cancelled_close_stops_all_work_at_once(locks: fencepost.Locks, fencepost_store: MemoryStore) -> None:
     async def main() -> None:
-        _lease = await locks.aio.lock("held").acquire()
+        lease = await locks.aio.lock("held").acquire()
         reply = await abandoned(locks, "a", shield=True)
         closing = asyncio.create_task(locks.aio.close())
         await asyncio.sleep(0)
         closing.cancel()
         await asyncio.wait([closing])
 
-        assert not fencepost_store.locks.state("held").holders
         assert (closing.cancelled(), reply.cancelled()) == (True, True)
+        assert fencepost_store.locks.state("held").holders, "this task may still be working under it"
+        with pytest.raises(fencepost.Lost):
+            await lease.release()
+        until(lambda: not fencepost_store.locks.states())
 
     asyncio.run(main())
 

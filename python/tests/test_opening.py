@@ -122,7 +122,8 @@ def test_a_named_store_has_the_namespace_of_the_file(tmp_path: Path, monkeypatch
         assert fencepost.open("prod").state("a").holders
         assert fencepost.open().state("a").holders
         assert not fencepost.open("prod", namespace="other").state("a").holders
-        assert not fencepost.open(url).state("a").holders
+        with pytest.raises(fencepost.Error, match='namespace="fencepost"'):
+            fencepost.open(url)
 
 
 def test_a_holder_lives_through_a_new_password(redis_url: str, namespace: str) -> None:

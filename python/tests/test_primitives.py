@@ -249,7 +249,7 @@ def test_a_codec_keeps_the_type_of_a_result(redis_locks: fencepost.Locks) -> Non
     price = Decimal("0.10")
     assert assert_type(redis_locks.once("a", lambda: price, codec=(str, Decimal)), Decimal) == price
     assert asyncio.run(redis_locks.aio.once("a", lambda: asyncio.sleep(0, -price), codec=(str, Decimal))) == price
-    assert assert_type(redis_locks.once("b", lambda: {1: "ann"}), Any) == {"1": "ann"}
+    assert assert_type(redis_locks.once("b", lambda: (1, "ann")), Any) == [1, "ann"]
     assert assert_type(redis_locks.once("c", lambda: len("ann")), int) == 3
 
 

@@ -207,7 +207,7 @@ def test_the_interpreters_exit_releases_what_is_held(redis_locks: fencepost.Lock
     """)
     output, errors = ended.communicate(timeout=20)
     assert output == ""
-    assert "was dropped without a release" in errors if end.startswith("del") else errors == ""
+    assert errors == ""
     assert ended.returncode == 0
     assert redis_locks.states() == []
 

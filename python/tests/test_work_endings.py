@@ -126,8 +126,7 @@ def test_work_in_a_task(fencepost_store: MemoryStore, form: str, ending: str) ->
 
 
 @pytest.mark.timed
-def test_work_that_outlasts_the_connection_warns(
-    redis_locks: fencepost.Locks, caplog: pytest.LogCaptureFixture
-) -> None:
-    redis_locks.once("a", redis_locks.close)
-    assert "a repeated request may do the work again" in caplog.text
+def test_work_that_outlasts_the_close_is_still_stored(redis_url: str, namespace: str) -> None:
+    locks, other = (fencepost.open(redis_url, namespace=namespace) for _ in range(2))
+    locks.once("a", lambda: asyncio.run(locks.aio.close(stop_timeout=0)) or "first")
+    assert other.once("a", lambda: "second") == "first"

@@ -319,7 +319,8 @@ impl Subcommand {
             Self::Run(_) | Self::Acquire(_) => {}
             _ => return Ok(()),
         }
-        global.store().and_then(|_| global.namespace()).map(drop)
+        global.refuse_memory_store()?;
+        global.namespace().map(drop)
     }
 
     pub(crate) fn run(self, global: &Global) -> Ending {

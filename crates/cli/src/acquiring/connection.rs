@@ -4,8 +4,6 @@ use fencepost::{
     Efficiency, Locks, LocksBuilder, Namespace, Wait,
     capabilities::FreedOnDeath,
     clock::{BootClock, Clock, Moment},
-    memory,
-    url::StoreUrl,
 };
 
 use crate::{acquiring::wait_timeout::WaitTimeout, arguments::Global, output::exit::Ending};
@@ -33,12 +31,6 @@ pub(crate) async fn open_with(
     set_up: impl Fn(LocksBuilder<'_>) -> LocksBuilder<'_>,
 ) -> Result<Locks<Efficiency>, Ending> {
     let url = global.store()?;
-    if StoreUrl::parse(&url).is_ok_and(|url| memory::SCHEME.names.contains(&url.scheme())) {
-        return Err(Ending::usage(
-            "`memory:` locks exist only in this process, so they would keep nobody out; name another store, such as \
-             file:/PATH for one host",
-        ));
-    }
     let namespace = global.namespace()?;
     let open = |wait| set_up(builder(global, &url, namespace.clone())).wait(wait).open();
     let locks = if wait_timeout.is_limited() {

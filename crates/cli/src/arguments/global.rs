@@ -204,6 +204,17 @@ impl Global {
         matches!(self.choice.configured.get(), Some(Ok(None)))
     }
 
+    /// Fails if a lock in the store would keep no other process out.
+    pub(crate) fn refuse_memory_store(&self) -> Result<(), Ending> {
+        if StoreUrl::parse(&self.store()?).is_ok_and(|url| memory::SCHEME.names.contains(&url.scheme())) {
+            return Err(Ending::usage(
+                "`memory:` locks exist only in this process, so they would keep nobody out; name another store, such \
+                 as file:/PATH for one host",
+            ));
+        }
+        Ok(())
+    }
+
     /// Fails if work for several hosts has only the default directory. `harm` is what each host would then do.
     pub(crate) fn require_named_store(&self, harm: &str) -> Result<(), Ending> {
         let directory = match self.configured_store()?.map(|url| url.strip_suffix(UNNAMED)) {

@@ -113,6 +113,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("backup: failed with", "needs a job that has failed; the tests named `cron` run these commands"),
     ("--run backup", "needs the crontab of a host; the tests named `cron` run a line by hand"),
     ("fencepost: backup ", "needs hosts that run the job; other tests of the command pause and stop one"),
+    ("gives the CLI, Node and Java", "is an error of the libraries; the tests named `configuration` provoke it"),
     ("event: held", "is the output of a request that goes on"),
     ("upstream fencepost", "scripts/testing/test-clients runs nginx with these lines"),
     ("option httpchk", "three_hosts.rs runs HAProxy with these lines"),

@@ -134,7 +134,7 @@ fn waits_as_long_as_asked(world: &World, pause: &dyn Fn(), resume: &(dyn Fn() + 
         "run --once-per 1h b --wait 1s -- true",
         "once c --wait 1s -- true",
         "elect d --wait 1s -- true",
-        "acquire e --wait 1s",
+        "acquire e --no-keep --wait 1s",
     ] {
         let began = Instant::now();
         let finished = world.finish(&subcommand.split(' ').collect::<Vec<_>>());

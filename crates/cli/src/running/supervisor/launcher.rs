@@ -131,6 +131,7 @@ impl<'a> Launcher<'a> {
     /// Opens the store for all runs. The layer only delays releases here: a run gets its guardian after the grant, so
     /// there is none to notify of a claim.
     pub(crate) async fn open(&self, fenced: bool, wait_timeout: WaitTimeout) -> Result<Locks<Efficiency>, Ending> {
+        self.global.refuse_memory_store()?;
         connection::open_with(self.global, fenced, wait_timeout, |builder| {
             let owners_in_use = self.owners_in_use.subscribe();
             builder.layer(|inner| SupervisedStore { inner, names: Vec::new(), guardian: Weak::new(), owners_in_use })

@@ -96,6 +96,8 @@ async fn tables_of_version_1_are_brought_to_this_one() {
     }
     within(SOON, "the writer's turn", store.turn(&writer)).await.unwrap();
 
+    // An upgrade drops no function, since an older client may still call it.
+    server.sql("postgres", "DROP FUNCTION fencepost.tidy");
     for made in [
         "SELECT string_agg(concat_ws(' ', proname, pg_get_function_arguments(oid), prosrc, proconfig::text, provolatile), '|' \
          ORDER BY proname, pg_get_function_arguments(oid)) FROM pg_proc WHERE pronamespace = 'fencepost'::regnamespace",

@@ -169,7 +169,7 @@ async fn c4_the_errors_of_a_pooler_are_classified_by_their_text() {
         ("", "nowhere", ErrorKind::Misconfigured, "nowhere"),
     ] {
         let pooler = PgBouncer::before(server.address(), 1, &[setting]);
-        let url = pooler.url(database).replace("postgres@", "postgres:wrong@");
+        let url = pooler.url(database).replace("postgres@", "postgres:wrong@") + "?sslmode=disable";
         let error = within(SOON, "an answer at once", open(&url)).await.unwrap_err();
         assert_eq!((error.kind(), error.applied()), (kind, Applied::No), "{error}");
         assert!(error.to_string().contains(message), "{error}");

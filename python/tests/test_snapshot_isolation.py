@@ -28,7 +28,10 @@ def with_pymysql(shop: Shop, lease: fencepost.Lease) -> Iterator[Execute]:
 
 @contextlib.contextmanager
 def with_sqlalchemy(shop: Shop, lease: fencepost.Lease) -> Iterator[Execute]:
-    with Session(shop.engine) as session, fencepost.sqlalchemy.fenced(session, lease, sa.select(Order).filter_by(id=42)):
+    with (
+        Session(shop.engine) as session,
+        fencepost.sqlalchemy.fenced(session, lease, sa.select(Order).filter_by(id=42)),
+    ):
         yield lambda statement: session.execute(sa.text(statement))
 
 

@@ -226,19 +226,15 @@ class ShipSoon:
 
 
 @pytest.mark.parametrize("end", ["cancelled", "timed out"])
-def test_an_activity_stops_before_its_lease_passes_on(address: str, redis_url: str, namespace: str, end: str) -> None:
+def test_an_activity_ends_before_its_lease_passes_on(address: str, redis_url: str, namespace: str, end: str) -> None:
     ends: list[str] = []
 
     async def buy_label(order: int) -> str:
-        if ends:
-            return "a label"
         ends.append("begins")
-        try:
-            await asyncio.sleep(60)
-        finally:
-            await asyncio.sleep(0.2)  # what it needs to stop
-            ends.append("stops")
-        return ""
+        await activity.wait_for_cancelled()
+        await asyncio.sleep(0.2)  # `once` lets a purchase finish, so that a retry doesn't repeat it
+        ends.append("ends")
+        return "a label"
 
     async def work(client: Client) -> None:
         locks = await fencepost.aio.open(f"{redis_url}?fence=clock", namespace=namespace, fenced=True)
@@ -259,7 +255,7 @@ def test_an_activity_stops_before_its_lease_passes_on(address: str, redis_url: s
                 assert await ship.result() == "shipped with a label"
 
     run(address, work, workflows=[ShipSoon])
-    assert ends == ["begins", "stops", "next holder"]
+    assert ends == ["begins", "ends", "next holder"]
 
 
 # A worker that dies after it has bought a label, and before it writes that the order is shipped.

@@ -26,16 +26,17 @@ spec:
     spec:
       serviceAccountName: fencepost
       securityContext: {runAsNonRoot: true, runAsUser: 65532, seccompProfile: {type: RuntimeDefault}}
-      # Above --stop-timeout, so that fencepost can stop the remaining jobs and record them.
-      terminationGracePeriodSeconds: 90
+      # Above --stop-timeout, so that fencepost can stop the remaining jobs and record them. A pod without a running job
+      # stops at once. Raise both if a job without --attempts takes longer, since nobody repeats its stopped run.
+      terminationGracePeriodSeconds: 3630
       containers:
         - name: cron
           # Your image, with fencepost, a shell and the jobs' programs.
           image: registry.example/jobs
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          # If another crontab uses the same store, give each its own --namespace, or they mix up their jobs.
+          # If another crontab uses the same store, give each its own --namespace.
           # In a cluster with only IPv6, write "[::]:7172", or both probes fail.
-          command: [fencepost, cron, --watch, --http, "0.0.0.0:7172", --stop-timeout, 60s, /etc/fencepost/cron/crontab]
+          command: [fencepost, cron, --watch, --http, "0.0.0.0:7172", --stop-timeout, 1h, /etc/fencepost/cron/crontab]
           env:
             - {name: FENCEPOST_STORE, value: "kubernetes://"}
           # The port also serves /metrics, without a token.

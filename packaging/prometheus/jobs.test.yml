@@ -54,6 +54,17 @@ tests:
         exp_samples: [{ labels: 'ALERTS{alertname="FencepostJobWrongClock", alertstate="firing", name="report"}', value: 1 }]
       - { expr: ALERTS, eval_time: 15m }
 
+  - name: a conflict between hosts alerts
+    interval: 5m
+    input_series:
+      - { series: 'fencepost_job_conflict{name="report"}', values: "0 1 1 0" }
+      - { series: fencepost_jobs_readable, values: "1x3" }
+    promql_expr_test:
+      - expr: ALERTS
+        eval_time: 10m
+        exp_samples: [{ labels: 'ALERTS{alertname="FencepostJobConflict", alertstate="firing", name="report"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 15m }
+
   - name: a job that disappears alerts for days, until it is forgotten
     interval: 5m
     input_series:

@@ -8,17 +8,17 @@ groups:
         for: 5m
         annotations:
           summary: "The last run of {{ $labels.name }} did not succeed"
-          description: &edited >-
-            `fencepost jobs --check` has the details.
-            {{- if match "^[A-Za-z0-9_.+-]*-[0-9a-f]{8}$" $labels.name }}
-            The crontab line may have been edited, which renames the job.
-            If so, run `fencepost forget-job {{ $labels.name }}`, and give the line a --name.{{ end }}
+          description: "`fencepost jobs --check` has the details."
       - alert: FencepostJobDidNotRun
         expr: max by (job, name) (fencepost_job_overdue) == 1
         for: 5m
         annotations:
           summary: "{{ $labels.name }} is due, but no host has started it"
-          description: *edited
+          description: >-
+            `fencepost jobs --check` has the details.
+            {{- if match "^[A-Za-z0-9_.+-]*-[0-9a-f]{8}$" $labels.name }}
+            The crontab line may have been edited, which renames the job.
+            If so, run `fencepost forget-job {{ $labels.name }}`, and give the line a --name.{{ end }}
       - alert: FencepostJobRunsTooLong
         expr: max by (job, name) (fencepost_job_running_too_long) == 1
         for: 5m
@@ -29,6 +29,12 @@ groups:
         for: 5m
         annotations:
           summary: "A host has begun a tick of {{ $labels.name }} that is in the future, so a clock is wrong"
+      - alert: FencepostJobConflict
+        expr: max by (job, name) (fencepost_job_conflict) == 1
+        for: 5m
+        annotations:
+          summary: "A host refuses {{ $labels.name }} because of its time zone, or two crontabs share it"
+          description: "`fencepost jobs --check` has the details."
 
       # Remembers each job until `fencepost forget-job` retires it. The rule reads its own result, so it never expires.
       - record: job_name:fencepost_job:known

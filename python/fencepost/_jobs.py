@@ -62,7 +62,8 @@ class Jobs(BaseLocks[Request]):
 
         Use it when a timer such as Celery's beat calls the function on several hosts. One call runs it, and the others
         return None. If you set `attempts`, the others wait instead, and one of them takes over `retry_pause` after a
-        run has failed or its host has died. `time_zone` defaults to that of this host.
+        run has failed or its host has died. `time_zone` defaults to that of this host, and the call raises if that
+        gives other ticks than the zone in which the job already runs.
 
         The function runs under a lock that is named as with `exclusive`, and each name is a job with its own ticks and
         recorded runs. If an earlier run still holds the lock at the next tick, or after `wait`, the call raises `Busy`.

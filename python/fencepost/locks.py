@@ -340,9 +340,9 @@ class Locks(Jobs[Lock]):
     ) -> OncePer:
         """Decorate a function so that it runs at most once in each `period`, however many hosts call it.
 
-        Use it when every host has a timer for the same job, and make the period a little shorter than the timer's
-        interval. The first call in a period runs the function, and the others return None. A failed run uses up the
-        period too, unless you set `retry_failed`. `in_transaction` is as in `lock`.
+        Use it when every host has a timer for the same job, and pass the timer's interval as the period. The first
+        call in a period runs the function, even if it is slightly early, and the others return None. A failed run uses
+        up the period too, unless you set `retry_failed`. `in_transaction` is as in `lock`.
 
         The function runs under a lock that is named as with `exclusive`, and each name has its own period, so a
         function with parameters needs `name` or `name_from`. Runs are recorded for `fencepost jobs` only if the name

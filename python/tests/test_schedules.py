@@ -137,8 +137,31 @@ def test_each_name_from_the_arguments_has_its_own_ticks(
         each = locks.on_schedule([DAILY, DAILY], name_from=f"{place}/{{tenant}}", time_zone=zone)(report)
         assert [each("a"), each("b"), each("a")] == ["a", "b", None]
     until(lambda: "is far from its tick" in caplog.text and "(-01:30)" in caplog.text)
-    locks.on_schedule("0 0 9 1-7 * MON")
-    assert "in Spring both must" in caplog.text
+    locks.on_schedule("*/90 * * * *")
+    assert "the step 90 is larger" in caplog.text
+    with pytest.raises(fencepost.Invalid, match="in Spring both day fields must match"):
+        locks.on_schedule("0 0 9 1-7 * MON")
+
+
+def test_a_host_whose_implied_zone_gives_other_ticks_refuses_the_job(
+    fencepost_store: MemoryStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    locks = fencepost_store.locks
+    assert locks.on_schedule(DAILY, "a", time_zone="UTC")(lambda: "ran")() == "ran"
+    monkeypatch.delenv("CRON_TZ", raising=False)
+    monkeypatch.setenv("TZ", "Asia/Tokyo")
+    with pytest.raises(fencepost.Error, match="runs in the time zone UTC"):
+        locks.on_schedule(DAILY, "a")(lambda: "ran")()
+    with pytest.raises(fencepost.Error, match="runs in the time zone UTC"):
+        locks.schedule("a", DAILY, print)
+    assert locks.on_schedule(DAILY, "b")(lambda: "ran")() == "ran"
+
+
+def test_a_timer_whose_interval_equals_the_period_loses_no_run(fencepost_store: MemoryStore) -> None:
+    cleanup = fencepost_store.locks.once_per("1h", "cleanup")(lambda: "ran")
+    for seconds in [3610, 3590] * 3:
+        fencepost_store.advance(seconds)
+        assert [cleanup(), cleanup()] == ["ran", None]
 
 
 def test_a_celery_retry_does_the_work_or_fails(redis_url: str, namespace: str) -> None:

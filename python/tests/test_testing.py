@@ -63,7 +63,7 @@ def test_a_wait_ends_by_itself_or_by_a_skip(fencepost_store: MemoryStore) -> Non
 
 
 def test_the_tests_of_the_manual_pass(fencepost_store: MemoryStore) -> None:
-    cleanup = locks.once_per("55m", "cleanup")(lambda: "done")
+    cleanup = locks.once_per("1h", "cleanup")(lambda: "done")
     names = run(recipe("Test your code"), pytest=pytest, fencepost=fencepost, locks=locks, cleanup=cleanup)
     names["test_cleanup_runs_once_an_hour"](fencepost_store)
     names["test_a_lost_lease_is_reported"](fencepost_store)

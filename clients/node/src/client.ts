@@ -221,7 +221,8 @@ export class Fencepost implements AsyncDisposable {
    * overlap. The job continues after failed runs and outages, so the call returns only when `signal` aborts. A run that
    * this interrupts counts as failed, unless you set `succeedAfterStop`.
    *
-   * @throws InvalidRequestError if the schedule or an option is wrong.
+   * @throws InvalidRequestError if the schedule or an option is wrong, or Spring or Quartz would read it differently.
+   * @throws FencepostError with the code `mismatch` if you set no `timeZone`, and the job has a zone with other ticks.
    */
   async schedule(name: string, options: ScheduleOptions, work: (run: Run) => unknown): Promise<void> {
     if (typeof options?.cron !== "string" || typeof work !== "function") {
@@ -232,7 +233,7 @@ export class Fencepost implements AsyncDisposable {
     }
     [options, work] = optionsAndWork(options, work);
     const { onError, signal, waitMs, succeedAfterStop, ...others } = options;
-    const terms = { ...others, timeZone: options.timeZone ?? localTimeZone() };
+    const terms = options.timeZone ? others : { ...others, localTimeZone: localTimeZone() };
     const endpoint = new Endpoint(this.#transport, "jobs", name);
     const ticks = new Ticks(endpoint, toFields(terms), waitMs);
     const accept = async (reply: Reply) => {

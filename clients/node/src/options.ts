@@ -118,7 +118,7 @@ export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeati
   cron: string;
   /**
    * The schedule's time zone, such as `Europe/Berlin` or `+08:00`. The default is this process's zone, so set it if
-   * your hosts differ, or they disagree about the ticks.
+   * your hosts differ, because a host without it refuses a job whose zone gives other ticks.
    */
   timeZone?: string | undefined;
   /** How many attempts a tick gets, across all hosts, if its run throws or dies. The default is 1. */
@@ -175,6 +175,7 @@ const FIELDS = new Map([
   ["payload", "payload"],
   ["cron", "schedule"],
   ["timeZone", "time_zone"],
+  ["localTimeZone", "local_time_zone"],
   ["attempts", "attempts"],
   ["retryPauseMs", "retry_pause"],
   ["allowedDelayMs", "allowed_delay"],

@@ -19,6 +19,8 @@ export class Ticks {
   #awaitedTick = -Infinity;
   #sinceRun: Stopwatch | undefined;
   #lastRun: LastRun = "none";
+  /** Until the service has accepted the job, it refuses what it would later only warn of. */
+  #isAccepted = false;
 
   constructor(job: Endpoint, fields: object, waitMs = Infinity) {
     this.#job = job;
@@ -29,7 +31,9 @@ export class Ticks {
   /** Returns when a tick may need this host: the next one, or the latest one if it has begun or was missed. */
   async untilDue(signal: AbortSignal): Promise<void> {
     while (!signal.aborted) {
-      const reply = await this.#job.failOver(() => this.#job.post("next", this.#fields));
+      const fields = { ...this.#fields, strict: !this.#isAccepted };
+      const reply = await this.#job.failOver(() => this.#job.post("next", fields));
+      this.#isAccepted = true;
       this.warnOnce("next", reply.body.warning);
       const next = reply.body as unknown as Next;
       const host = this.#host();

@@ -55,17 +55,30 @@ export const SCHEDULES: Cases = {
     job.end();
   },
 
-  async "a job takes a fixed offset, several schedules and a delay, and warns once of Spring's days"({
+  async "a job takes a fixed offset, several schedules and a delay, and warns once of a large step"({
     client,
     service,
   }) {
     // Both mean 8 hours east of Greenwich.
     using own = new Driver(client.language, client.language === "java" ? { TZ: "GMT+08" } : { TZ: "GMT-8" });
     const hours = [0, 1].map((later) => (new Date().getUTCHours() + 8 + later) % 24);
-    const schedules = `0 0 9 1-7 * MON; * * ${hours} * * *`;
+    const schedules = `*/90 9 1 1 *; * * ${hours} * * *`;
     const job = own.start("schedule", service, "a", { cron: schedules, allowedDelayMs: 60_000 });
     for (let round = 0; round < 2; round++) await job.expect("held").then(() => job.end());
-    assert.equal(own.warnings.split("\n").filter((line) => line.includes("Spring")).length, 1, own.warnings);
+    assert.equal(own.warnings.split("\n").filter((line) => line.includes("step 90")).length, 1, own.warnings);
+  },
+
+  async "a host whose implied zone gives other ticks refuses that job and no other"({ client, service }) {
+    using west = new Driver(client.language, { TZ: "UTC" });
+    using east = new Driver(client.language, { TZ: "Asia/Tokyo" });
+    const job = () => read<{ time_zone?: string; problems: string[] }>(service, "/v1/jobs/a");
+    west.start("schedule", service, "a", { cron: "@yearly" });
+    await eventually(async () => Boolean((await job()).time_zone));
+
+    const refused = await east.start("schedule", service, "a", { cron: "@yearly" }).expect("failed");
+    assert.equal(refused.code, "mismatch");
+    assert.deepEqual((await job()).problems, ["conflict"]);
+    await east.start("schedule", service, "b", { cron }).expect("held");
   },
 
   async "a run that is cancelled before its start leaves no failure"({ client, servers, service }) {
@@ -92,7 +105,7 @@ export const SCHEDULES: Cases = {
   },
 
   async "a wrong schedule fails at once, and a right one runs no tick of the past"({ client, service }) {
-    for (const options of [{ cron: "61 * * * *" }, { cron: "@yearly", attempts: 0 }]) {
+    for (const options of [{ cron: "61 * * * *" }, { cron: "0 0 9 ? * 2" }, { cron: "@yearly", attempts: 0 }]) {
       await client.start("schedule", service, "a", options).expectError("InvalidRequest");
     }
     const past = client.start("schedule", service, "a", { cron: "0 0 29 2 *" });

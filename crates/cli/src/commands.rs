@@ -73,7 +73,7 @@ Examples:
   fencepost run --shared prices -- ./export.sh
   fencepost run --permits 1 --of 4 encoders -- ./encode.sh
   fencepost run stock orders -- ./reconcile.sh
-  fencepost run --once-per 14m cleanup -- ./cleanup.sh";
+  fencepost run --once-per 15m cleanup -- ./cleanup.sh";
 
 // clap builds only the flags of the subcommand that is called. A doc comment on a group of flags would then replace the
 // subcommand's help.

@@ -6,7 +6,7 @@
 mod dialect;
 mod zone;
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{env, fmt, sync::Arc, time::Duration};
 
 use croner::{
     Cron, CronError,
@@ -31,6 +31,9 @@ const USUAL_DELAY_MS: u64 = 5 * 60_000;
 const MIN_LATENESS_MS: u64 = 30_000;
 /// The start of 2000, in milliseconds since 1970. Each possible day has come since then.
 const LONG_AGO_MS: u64 = 946_684_800_000;
+/// Ticks are compared at this many instants, which cover a year and are 25 hours apart so that each hour has its turn.
+const SAMPLES: u64 = 366;
+const SAMPLE_STEP_MS: u64 = 25 * 3_600_000;
 
 /// A cron expression in a time zone, which says when a [`Scheduled`](crate::scheduler::Scheduled) job is due.
 ///
@@ -55,6 +58,9 @@ const LONG_AGO_MS: u64 = 946_684_800_000;
 /// shorthand such as `@daily`. To combine several expressions, separate them with `;`. A leading `CRON_TZ=ZONE`
 /// overrides the time zone.
 ///
+/// Spring and Quartz use six fields too, but read the days differently. An expression with six fields is therefore
+/// refused if its days depend on who reads it, and the error gives you the spelling for each meaning.
+///
 /// # Daylight saving time
 ///
 /// A job with a fixed time of day runs once even on a day when the clocks change. If its time is skipped, it runs right
@@ -66,6 +72,8 @@ pub struct Schedule {
     /// One for each of its expressions.
     crons: Arc<[Cron]>,
     zone: Zone,
+    /// Whether the zone is merely that of the host, so that nobody has chosen it for this job.
+    is_zone_implied: bool,
 }
 
 impl Schedule {
@@ -74,20 +82,42 @@ impl Schedule {
     /// This works even on a host that has no time zone database.
     ///
     /// # Errors
-    /// Fails with [`ErrorKind::InvalidInput`] if the zone is unknown, or if the expression is not valid, never matches
-    /// or has more than 512 bytes.
+    /// Fails with [`ErrorKind::InvalidInput`] if the zone is unknown, or if the expression is not valid, never matches,
+    /// has more than 512 bytes, or has six fields and other days in Spring or Quartz.
     pub fn new(expression: &str, time_zone: &str) -> Result<Self, Error> {
+        Self::lenient(expression, time_zone)?.unambiguous()
+    }
+
+    /// For stored schedules and for the service: like [`new`](Self::new), but accepts an ambiguous expression.
+    #[doc(hidden)]
+    pub fn lenient(expression: &str, time_zone: &str) -> Result<Self, Error> {
         Self::in_zone(expression, || Zone::named(time_zone))
+    }
+
+    /// For the service: like [`lenient`](Self::lenient), in a zone that is merely that of its client's host.
+    #[doc(hidden)]
+    pub fn in_implied_zone(expression: &str, time_zone: &str) -> Result<Self, Error> {
+        let is_zone_implied = dialect::split_zone(expression).0.is_none();
+        Ok(Self { is_zone_implied, ..Self::lenient(expression, time_zone)? })
     }
 
     /// Parses a cron expression in this host's time zone, taken from `CRON_TZ`, `TZ` or `/etc/localtime`, or else UTC.
     ///
-    /// All hosts of a job must agree on its ticks, so prefer [`new`](Schedule::new) unless they all have the same zone.
+    /// All hosts of a job must agree on its ticks. So unless the zone comes from `CRON_TZ`, this host refuses to run a
+    /// job that already has a zone with other ticks. Prefer [`new`](Schedule::new) if your hosts' zones can differ.
     ///
     /// # Errors
     /// The same as for [`new`](Schedule::new). On Windows, it also fails unless one of the two variables is set.
     pub fn local(expression: &str) -> Result<Self, Error> {
-        Self::in_zone(expression, Zone::local)
+        let is_zone_implied = dialect::split_zone(expression).0.is_none() && env::var("CRON_TZ").is_err();
+        Self { is_zone_implied, ..Self::in_zone(expression, Zone::local)? }.unambiguous()
+    }
+
+    /// For the service: fails if Spring or Quartz would read the expression differently.
+    #[doc(hidden)]
+    pub fn unambiguous(self) -> Result<Self, Error> {
+        let ambiguity = self.expression.split("; ").find_map(dialect::difference);
+        ambiguity.map_or(Ok(self), |why| Err(invalid(why)))
     }
 
     fn in_zone(text: &str, default_zone: impl FnOnce() -> Result<Zone, String>) -> Result<Self, Error> {
@@ -111,7 +141,7 @@ impl Schedule {
                 "in its standard form, the schedule passes the limit of {MAX_EXPRESSION_BYTES} bytes"
             )));
         }
-        Ok(Self { expression, crons: crons.into(), zone })
+        Ok(Self { expression, crons: crons.into(), zone, is_zone_implied: false })
     }
 
     /// Returns the cron expression.
@@ -139,12 +169,12 @@ impl Schedule {
 
     /// Returns warnings about ways in which the schedule may surprise its author around the time `unix_ms`.
     ///
-    /// You get one if Spring or Quartz would read the expression differently, or if this host and this program have
-    /// different rules for the time zone.
+    /// You get one if a step is larger than its field, or if this host and this program have different rules for the
+    /// time zone.
     pub fn warnings(&self, unix_ms: u64) -> Vec<String> {
-        let by_dialect = self.expression.split("; ").filter_map(|expression| {
-            Some(format!("check the schedule {expression:?}: {}", dialect::difference(expression)?))
-        });
+        let expressions = self.expression.split("; ");
+        let by_dialect =
+            expressions.flat_map(|one| dialect::difference(one).into_iter().chain(dialect::oversized_step(one)));
         let ticks = |schedule: &Self| (schedule.latest_tick(unix_ms), schedule.next_tick(unix_ms));
         let other = self.zone.with_other_rules().map(|zone| Self { zone, ..self.clone() });
         let by_rules = other.filter(|other| ticks(other) != ticks(self)).map(|_| {
@@ -188,6 +218,22 @@ impl Schedule {
         Some(if is_early { next } else { latest })
     }
 
+    pub(crate) fn is_zone_implied(&self) -> bool {
+        self.is_zone_implied
+    }
+
+    /// Whether the expression is known to have other ticks in that zone within a year. `*/5 * * * *` has not.
+    pub(crate) fn has_other_ticks_in(&self, time_zone: &str, unix_ms: u64) -> bool {
+        if time_zone == self.time_zone() {
+            return false;
+        }
+        let Ok(zone) = Zone::named(time_zone) else { return false };
+        let other = Self { zone, ..self.clone() };
+        let mut samples = (0..SAMPLES).map(|sample| unix_ms + sample * SAMPLE_STEP_MS);
+        !self.zone.agrees_with(&other.zone, seconds(unix_ms))
+            && samples.any(|at| self.next_tick(at) != other.next_tick(at))
+    }
+
     /// Whether a schedule in the store has the same meaning at this time, however it is spelled.
     pub(crate) fn agrees_with(&self, expression: &str, time_zone: &str, unix_ms: u64) -> bool {
         let has_the_same_ticks = |other: Self| {
@@ -198,7 +244,7 @@ impl Schedule {
                 && self.zone.agrees_with(&other.zone, seconds(unix_ms))
         };
         (expression, time_zone) == (self.expression(), self.time_zone())
-            || Self::new(expression, time_zone).is_ok_and(has_the_same_ticks)
+            || Self::lenient(expression, time_zone).is_ok_and(has_the_same_ticks)
     }
 }
 

@@ -31,7 +31,9 @@
 // Rejected: dropping the oldest job when the list is full, which would end its alert.
 
 mod asked;
+mod conflicts;
 mod control;
+mod crontabs;
 mod detached;
 mod due;
 mod forgotten;
@@ -46,15 +48,17 @@ pub(crate) mod tick_log;
 mod trial;
 mod vanished;
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use fencepost_core::{claim::Claimant, clock::wall_unix_ms, error::Error, fence::Fence, name::LockName};
 use futures_util::future::try_join_all;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::recording::Timing;
-use self::{asked::Asked, loaded::Loaded, replaced::Replaced, tick_log::TickLog};
+use self::{asked::Asked, conflicts::Refusal, crontabs::Noted, loaded::Loaded, replaced::Replaced, tick_log::TickLog};
 pub use self::{
+    conflicts::is_refusal,
+    crontabs::CrontabNote,
     health::{Health, Problem},
     recording::{RETURNED_AFTER_STOP, Recording, RunNote, STOPPED},
     tick_log::Pause,
@@ -138,6 +142,10 @@ pub struct Job {
     /// The start of its last trial.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     tried_unix_ms: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    refusal: Option<Refusal>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    crontabs: Vec<Noted>,
     /// From the tick log: the last pause, which may be over.
     #[serde(skip)]
     pause: Option<Pause>,
@@ -320,6 +328,11 @@ impl Jobs {
         Ok(())
     }
 
+    /// Like [`read`](Self::read), but fails at once if the store is unreachable.
+    pub(crate) async fn read_once(&self, name: &LockName) -> Result<Job, Error> {
+        Ok(self.record(name)?.patient_for(Duration::ZERO).read().await?.unwrap_or_else(|| Job::new(name)))
+    }
+
     pub(crate) async fn read(&self, name: &LockName) -> Result<Job, Error> {
         Ok(self.record(name)?.read().await?.unwrap_or_else(|| Job::new(name)))
     }
@@ -336,7 +349,7 @@ impl Jobs {
 impl Job {
     /// Parses the job's schedule. Returns `None` if it has none, or if this host does not know its time zone.
     pub fn parsed_schedule(&self) -> Option<Schedule> {
-        Schedule::new(self.schedule.as_ref()?, self.time_zone.as_ref()?).ok()
+        Schedule::lenient(self.schedule.as_ref()?, self.time_zone.as_ref()?).ok()
     }
 
     fn new(name: &LockName) -> Self {

@@ -36,8 +36,11 @@ pub(crate) struct Job {
     allowed_delay_ms: Option<u64>,
     /// When its next run is due, in milliseconds since 1970. That can be in the past.
     next_due_unix_ms: Option<u64>,
-    /// Any of `failed`, `overdue`, `too_long` and `future_tick`.
+    /// Any of `failed`, `overdue`, `too_long`, `future_tick` and `conflict`.
     problems: Vec<&'static str>,
+    /// With the problem `conflict`: how its hosts disagree, and what to do.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    conflict: Option<String>,
     /// Its pause, while that lasts.
     pause: Option<Pause>,
     /// The job that was paused, if `fencepost cron` has taken this one for an edit of it and copied the pause.
@@ -118,8 +121,10 @@ async fn visible(app: &App, access: &Access) -> Result<Vec<jobs::Job>, Error> {
 
 impl Job {
     fn of(job: jobs::Job, app: &App) -> Self {
-        let health = job.health(wall_unix_ms(&**app.locks.clock()));
+        let now = wall_unix_ms(&**app.locks.clock());
+        let health = job.health(now);
         Self {
+            conflict: job.conflict(now).filter(|_| health.pause.is_none()),
             next_due_unix_ms: health.next_due_unix_ms,
             problems: health.problems.iter().map(|problem| problem.as_str()).collect(),
             pause: health.pause.map(|pause| Pause {

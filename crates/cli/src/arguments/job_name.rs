@@ -8,7 +8,19 @@ const HASH_BYTES: usize = 4;
 /// The name of a job without `--name`: its program, and a hash of the whole command. All releases must agree on it, or
 /// two hosts would run one job under two names.
 pub(crate) fn default_name(command: &str) -> String {
-    let hash = hex::encode(&Sha256::digest(command)[..HASH_BYTES]);
+    name_with_variables(command, [])
+}
+
+/// Like [`default_name`], for a line that only these variables tell from another one.
+pub(crate) fn name_with_variables<'a>(
+    command: &str,
+    variables: impl IntoIterator<Item = (&'a String, &'a String)>,
+) -> String {
+    let mut hash = Sha256::new_with_prefix(command);
+    for (name, value) in variables {
+        hash.update(format!("\n{name}={value}"));
+    }
+    let hash = hex::encode(&hash.finalize()[..HASH_BYTES]);
     format!("{:.MAX_PROGRAM_CHARS$}-{hash}", program(command).unwrap_or("job"))
 }
 

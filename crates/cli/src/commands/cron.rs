@@ -8,11 +8,11 @@
 //!
 //! **Running the jobs.** Each [`job`] waits until a run is due on this [`host`], and [`line`](mod@line) performs that
 //! run under the lock. With `--run`, [`manual_run`] performs one at once. [`report`] tells the log, systemd and HTTP
-//! clients how the host is doing.
+//! clients how the host is doing, and [`shutdown`] decides which runs a host that stops must wait for.
 //!
 //! **Following changes of the file.** [`edits`] lets an edited line take the place of its old job, if their [`subject`]
 //! or their [`unversioned`] command is the same, and [`retired`] finds the jobs that have left the file without a
-//! successor.
+//! successor. [`sharing`] notices if another crontab has one of the jobs.
 
 mod check;
 mod crontab;
@@ -25,7 +25,9 @@ mod manual_run;
 mod options;
 mod report;
 mod retired;
+mod sharing;
 mod shell;
+mod shutdown;
 mod slow_record;
 mod source;
 mod subject;
@@ -39,7 +41,7 @@ use std::{
 };
 
 use clap::Args;
-use fencepost::clock::{BootClock, Clock, Moment, wall_unix_ms};
+use fencepost::clock::{BootClock, Clock, wall_unix_ms};
 use futures_util::{StreamExt, stream::FuturesUnordered};
 use nix::libc::{SIGHUP, SIGINT, SIGQUIT, SIGTERM};
 use tokio::sync::watch;
@@ -50,6 +52,7 @@ use self::{
     host::Host,
     options::Options,
     report::Report,
+    sharing::Sharing,
     source::Source,
 };
 use crate::{
@@ -65,6 +68,9 @@ use crate::{
 
 /// How long the first connection may take. A service should outlast an outage, and the client warns meanwhile.
 const CONNECT_WITHIN: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// Without `--stop-timeout`, how long a run may take at a shutdown if another attempt would repeat it. With the time to
+/// end it, that stays below the 30 s after which Kubernetes kills a pod by default.
+const HAND_OVER_AFTER: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Args)]
 pub(crate) struct Cron {
@@ -86,12 +92,16 @@ pub(crate) struct Cron {
     run: Option<String>,
     /// How long jobs may finish at a shutdown
     ///
-    /// After TERM or INT, running jobs get this much time before they are sent TERM themselves, and a second signal
-    /// cuts it short. Your service manager must wait 15s longer than this before it kills `cron`, or the stopped runs
+    /// After TERM or INT, `cron` lets a run finish if nobody would repeat it, and gives the others 20s. With this flag,
+    /// every run gets this much time before it is sent TERM itself. A second signal ends the wait in either case.
+    ///
+    /// Use it if your service manager kills `cron` after a fixed time, and set it 15s below that, or the stopped runs
     /// may not be recorded. While the store is unreachable, the attempts to record a run can take about 90s more, so
     /// `cron` logs the run's exit code first.
-    #[arg(long, value_name = "SPAN", value_parser = span, default_value = "20s")]
-    stop_timeout: Duration,
+    ///
+    /// [default: no limit, or 20s for a run that another attempt would repeat]
+    #[arg(long, value_name = "SPAN", value_parser = span)]
+    stop_timeout: Option<Duration>,
     /// Reload the file whenever it changes
     ///
     /// Use this where nobody sends HUP after a change, as with a Kubernetes ConfigMap. To avoid loading a half-written
@@ -196,6 +206,8 @@ impl Cron {
                 .ok()
         };
         let mut loaded = Some(crontab);
+        let sharing = Sharing::new(host, &self.file);
+        let mut following = Box::pin(sharing.follow());
 
         let ending = loop {
             if let Some(crontab) = loaded.take() {
@@ -214,6 +226,7 @@ impl Cron {
                 content = source.changed(|why| report.warn(why)), if self.watch => loaded = reload(Ok(content)),
                 Some(()) = tasks.next() => {}
                 Err(ending) = &mut connection => break ending,
+                never = &mut following => match never {},
                 () = host.launcher.died() => {
                     break Ending::internal("somebody killed the launcher process; start `fencepost cron` again");
                 }
@@ -221,23 +234,34 @@ impl Cron {
         };
 
         drop(jobs);
+        drop(following);
         if ending.exit_code == 0 {
-            let message =
-                format!("stopping: no new runs will start, and running jobs have {:?} to finish", self.stop_timeout);
-            report.set_status(Level::INFO, &message);
+            let running = match self.stop_timeout {
+                Some(limit) => format!("running jobs have {limit:?} to finish"),
+                None => "running jobs may finish; send the signal again to stop them".to_owned(),
+            };
+            report.set_status(Level::INFO, &format!("stopping: no new runs will start, and {running}"));
         }
+        tokio::join!(self.wind_down(host, signals, tasks), sharing.leave());
+        ending
+    }
 
-        let mut stop_at = BootClock.now().after(self.stop_timeout);
+    /// Waits for the jobs' last runs, and tells them when their time is up.
+    async fn wind_down(&self, host: &Host<'_>, signals: &Signals, mut tasks: FuturesUnordered<impl Future>) {
+        let limit = BootClock.now().after(self.stop_timeout.unwrap_or(HAND_OVER_AFTER));
         loop {
             tokio::select! {
                 biased;
                 task = tasks.next() => if task.is_none() {
-                    return ending;
+                    return;
                 },
                 signal = signals.next_end() => if matches!(signal.number, SIGINT | SIGQUIT | SIGTERM) {
-                    stop_at = Moment::default();
+                    host.stop_all();
                 },
-                () = BootClock.sleep_until(stop_at), if !host.stop.initialized() => drop(host.stop.set(())),
+                () = BootClock.sleep_until(limit), if !host.hand_over.initialized() => match self.stop_timeout {
+                    Some(_) => host.stop_all(),
+                    None => drop(host.hand_over.set(())),
+                },
             }
         }
     }

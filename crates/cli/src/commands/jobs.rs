@@ -32,8 +32,8 @@ pub(crate) struct Jobs {
     name: Option<LockName>,
     /// Print only the jobs that need attention
     ///
-    /// These are the jobs that have failed, are overdue or have been running for too long. The exit code is 79 if there
-    /// are any, so you can call this from cron or a monitoring system.
+    /// These are the jobs that have failed, are overdue, have been running for too long, or about which the hosts
+    /// disagree. The exit code is 79 if there are any, so you can call this from cron or a monitoring system.
     #[arg(long)]
     check: bool,
     /// Fail unless the job has succeeded within this time
@@ -58,8 +58,10 @@ struct Job<'a> {
     allowed_delay_ms: Option<u64>,
     /// When its next run is due, in milliseconds since 1970. That can be in the past.
     next_due_unix_ms: Option<u64>,
-    /// Any of `failed`, `overdue`, `too_long` and `future_tick`.
+    /// Any of `failed`, `overdue`, `too_long`, `future_tick` and `conflict`.
     problems: Vec<&'static str>,
+    /// With the problem `conflict`: how its hosts disagree, and what to do.
+    conflict: Option<String>,
     /// Its pause, while that lasts.
     pause: Option<Pause<'a>>,
     /// The job that was paused, if `cron` has taken this one for an edit of it and copied the pause.
@@ -179,13 +181,15 @@ fn overview(all: &[Job<'_>]) -> String {
         rows.push([display::harmless(job.name), outcome, started, took, exit_code, job.success_age(), due, who, note]);
     }
 
-    let hints = all.iter().filter_map(|job| Some(format!("\n{}: {}\n", job.name, job.edit_hint()?)));
+    let hints = all.iter().flat_map(|job| job.hints().map(|hint| format!("\n{}: {hint}\n", job.name)));
     display::aligned(&rows) + &String::from_iter(hints)
 }
 
 impl<'a> Job<'a> {
     fn of(job: &'a jobs::Job) -> Self {
-        let health = job.health(clock::wall_unix_ms(&BootClock));
+        let now = clock::wall_unix_ms(&BootClock);
+        let health = job.health(now);
+        let conflict = job.conflict(now).filter(|_| health.problems.contains(&Problem::Conflict));
         let complain = |problem: &Problem<'_>| match (*problem, health.next_due_unix_ms) {
             (Problem::Failed(run), _) => Run::of(run).to_string(),
             (Problem::TooLong(run), _) => format!("runs too long; it is still {}", Run::of(run)),
@@ -197,6 +201,7 @@ impl<'a> Job<'a> {
                  forget-job`",
                 display::instant(tick)
             ),
+            (Problem::Conflict, _) => conflict.clone().unwrap_or_default(),
             (other, _) => other.as_str().to_owned(),
         };
 
@@ -218,6 +223,7 @@ impl<'a> Job<'a> {
                 Problem::Failed(run) => Run::of(run).stderr(),
                 _ => None,
             }),
+            conflict,
         }
     }
 
@@ -230,8 +236,12 @@ impl<'a> Job<'a> {
         !self.record.has_run() && self.last_success.is_none() && self.schedule.is_none()
     }
 
+    fn hints(&self) -> impl Iterator<Item = String> {
+        self.conflict.as_deref().map(display::harmless).into_iter().chain(self.edit_hint())
+    }
+
     /// Advice for a job that is replaced or has inherited a pause, and for a name that `cron` has generated if the job
-    /// has failed or is overdue.
+    /// has missed a tick and no host is known to have its line.
     fn edit_hint(&self) -> Option<String> {
         if let Some(successor) = self.record.successor().map(display::harmless) {
             return Some(format!(
@@ -246,9 +256,10 @@ impl<'a> Job<'a> {
         let is_generated = program.chars().all(|c| c.is_ascii_alphanumeric() || "._-+".contains(c))
             && hash.len() == 8
             && hash.chars().all(|c| matches!(c, '0'..='9' | 'a'..='f'));
-        let has = |problem| self.problems.contains(&problem);
+        let now = clock::wall_unix_ms(&BootClock);
+        let has_missed_a_tick = self.record.health(now).problems.contains(&Problem::Overdue);
 
-        (is_generated && (has("overdue") || has("failed"))).then(|| {
+        (is_generated && has_missed_a_tick && !self.record.is_in_a_crontab(now)).then(|| {
             format!(
                 "its crontab line may have been edited, which renames the job; if so, run `fencepost forget-job {}`, \
                  and give the line a --name",
@@ -285,8 +296,8 @@ impl<'a> Job<'a> {
         let stderr = |run: &Run<'_>| Some(format!("\nstderr of the run at {}:\n{}", row(run)[0], run.stderr()?));
         let runs = if self.runs.is_empty() { "no recorded run\n".into() } else { display::aligned(&rows) };
         let pause = self.pause.as_ref().map(|pause| format!("{pause}\n"));
-        let hint = self.edit_hint().map(|hint| hint + "\n");
-        runs + &String::from_iter(self.runs.iter().filter_map(stderr).chain(self.next_run()).chain(pause).chain(hint))
+        let hints = self.hints().map(|hint| hint + "\n");
+        runs + &String::from_iter(self.runs.iter().filter_map(stderr).chain(self.next_run()).chain(pause).chain(hints))
     }
 
     fn next_run(&self) -> Option<String> {

@@ -55,9 +55,9 @@ pub(crate) struct Run {
     on_schedule: OnSchedule,
     /// Run only if no host has started the command within this time
     ///
-    /// Use this when the same timer fires on many hosts at an interval; with cron, use --schedule instead. Since clocks
-    /// differ, choose a period at least 5s shorter than the interval, such as 14m for a timer of 15 minutes. The period
-    /// begins when the command starts, by the store's clock.
+    /// Use this when the same timer fires on many hosts at an interval; with cron, use --schedule instead. Pass the
+    /// timer's interval. The period begins when the command starts, by the store's clock, and the next call may be
+    /// early by a tenth of it, but at most a minute.
     ///
     /// If the command is not due, `fencepost` exits with --busy-code, as it does with `--wait 0s` while another host is
     /// running it. So that cron sends no mail about that, it prints a message only on a terminal or with --verbose.

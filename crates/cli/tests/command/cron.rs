@@ -1,13 +1,15 @@
 //! `fencepost cron`: one crontab on several hosts.
 
 mod alarms;
+mod conflicts;
 mod edits;
 mod fleet;
 mod gnupg;
 mod lines;
 mod operating;
+mod stopping;
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
 use fencepost_servers::RedisServer;
 use rustix::process::Signal;
@@ -27,10 +29,13 @@ struct Host {
 
 impl Host {
     fn start(world: &World, flags: &[&str]) -> Self {
-        let log = NamedTempFile::new().unwrap();
         let mut command = world.command(&["cron", "--time-zone=UTC", "--seconds"]);
-        command.args(flags).arg(path(world)).current_dir(world.directory.path()).stderr(log.reopen().unwrap());
-        Self { process: Running::of(&mut command), log }
+        Self::of(command.args(flags).arg(path(world)).current_dir(world.directory.path()))
+    }
+
+    fn of(command: &mut Command) -> Self {
+        let log = NamedTempFile::new().unwrap();
+        Self { process: Running::of(command.stderr(log.reopen().unwrap())), log }
     }
 
     fn log(&self) -> String {

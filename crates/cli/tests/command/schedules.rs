@@ -79,16 +79,17 @@ fn forget_job_during_a_run_does_not_repeat_the_tick() {
 }
 
 #[test]
-fn the_zone_is_the_hosts_and_a_host_with_another_one_gets_a_warning() {
+fn the_zone_is_the_hosts_and_a_host_that_names_another_one_gets_a_warning() {
     let world = World::new();
     let (schedule, _) = daily();
-    let in_zone = |zone| {
+    let in_zone = |variable, zone| {
         let mut command = world.command(&["run", "--schedule", &schedule, "--allowed-delay=1d", "a", "--", "true"]);
-        finish(command.env_remove("CRON_TZ").env("TZ", zone))
+        finish(command.env_remove("CRON_TZ").env(variable, zone))
     };
-    assert_eq!(in_zone("UTC").with_code(0).stderr, "");
-    assert_eq!(in_zone("Etc/UTC").with_code(75).stderr, "");
-    let stderr = in_zone("Atlantic/Cape_Verde").stderr;
+    assert_eq!(in_zone("TZ", "UTC").with_code(0).stderr, "");
+    assert_eq!(in_zone("TZ", "Etc/UTC").with_code(75).stderr, "");
+    in_zone("TZ", "Atlantic/Cape_Verde").with_code(78);
+    let stderr = in_zone("CRON_TZ", "Atlantic/Cape_Verde").stderr;
     assert!(
         stderr.contains(&format!(r#"in "UTC", but this call has "{schedule}" in "Atlantic/Cape_Verde""#)),
         "{stderr}"

@@ -1,7 +1,7 @@
 //! Handles schedules that were written for other timers, such as Quartz, Spring, AWS or systemd.
 //!
 //! [`translate`] rewrites a foreign spelling if its meaning is certain, and otherwise explains what to write instead.
-//! [`difference`] warns of an expression that is valid here, but has other ticks in Quartz or Spring.
+//! [`difference`] finds an expression that is valid here, but has other ticks in Quartz or Spring.
 
 /// A field of an expression.
 pub(super) struct Field {
@@ -100,18 +100,60 @@ pub(super) fn spell_out_last(item: &str) -> Option<String> {
     (days.contains(['-', '/']) && !days.contains('#')).then(|| format!("{days}#L"))
 }
 
-/// Says how Spring or Quartz would read a valid expression differently. Their expressions have six fields.
+/// Says how Spring or Quartz would read a valid expression differently, and how to write each meaning. Their
+/// expressions have six fields.
 pub(super) fn difference(expression: &str) -> Option<String> {
-    let [_, _, _, day, _, weekday] = expression.split(' ').collect::<Vec<_>>()[..] else { return None };
+    let [second, minute, hour, day, month, weekday] = expression.split(' ').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let with_days = |day: &str, weekday: &str| format!("{second} {minute} {hour} {day} {month} {weekday}");
+
     let has_zero = weekday.split([',', '-']).any(|number| number == "0");
     if day == "?" && has_numbers(weekday) && !has_zero {
-        return Some(QUARTZ_WEEKDAYS.to_owned());
+        let names = Vec::from_iter(weekday.split(',').map(name_quartz_days)).join(",");
+        return Some(format!(
+            "the schedule {expression:?} is ambiguous, because Quartz counts Sunday as 1 and cron as 0; write {:?} for \
+             Quartz's days, or {:?} for cron's",
+            with_days("?", &names),
+            with_days("*", weekday)
+        ));
     }
+
     (!day.starts_with(['*', '?']) && !weekday.starts_with(['*', '?', '+'])).then(|| {
         format!(
-            "it has a tick if either day field matches, but in Spring both must; for both, write +{weekday}, and for \
-             either, write two expressions with `;` between them"
+            "the schedule {expression:?} is ambiguous, because in Spring both day fields must match, and in cron \
+             either; write {:?} for both, or \"{}; {}\" for either, which is two lines in a crontab",
+            with_days(day, &format!("+{weekday}")),
+            with_days(day, "*"),
+            with_days("*", weekday)
         )
+    })
+}
+
+/// Spells an item of Quartz's days of the week with names, such as `MON-FRI` for `2-6`.
+fn name_quartz_days(item: &str) -> String {
+    let (days, rest) = item.split_at(item.find(['/', '#', 'L', 'l']).unwrap_or(item.len()));
+    let name = |day: &str| {
+        let name = day.parse::<usize>().ok().and_then(|number| WEEKDAYS.get(number.saturating_sub(1)));
+        name.map_or(day, |name| &name[..3]).to_owned()
+    };
+    let names = Vec::from_iter(days.split('-').map(name)).join("-");
+    // An open step ends on Saturday in Quartz, and on Sunday here.
+    let end = if rest.starts_with('/') && !days.contains(['-', '*']) { "-SAT" } else { "" };
+    format!("{names}{end}{rest}")
+}
+
+/// Warns of a step such as `*/90`, which looks like an interval but matches only the start of its range.
+pub(super) fn oversized_step(expression: &str) -> Option<String> {
+    expression.split(' ').rev().zip(FIELDS.iter().rev()).find_map(|(text, field)| {
+        let mut steps = text.split(',').filter_map(|item| item.split_once('/')?.1.parse::<u32>().ok());
+        let step = steps.find(|step| *step > u32::from(field.last - field.first) + 1)?;
+        Some(format!(
+            "check the schedule {expression:?}: the step {step} is larger than the field of the {}, which takes {}, so \
+             only its first value matches; use a larger field, as in '0 */6 * * *' for every 360 minutes, or several \
+             expressions",
+            field.name, field.values
+        ))
     })
 }
 

@@ -69,18 +69,28 @@ impl Job {
         // A time far in the future comes from a wrong clock, which must not silence the check until then.
         let horizon = now.saturating_add(USUAL_SKEW_MS);
         let mut runs = self.runs.iter().filter(|run| run.started_unix_ms <= horizon);
-        let last_start = runs.clone().next().map_or(0, Run::began);
+        let last_run = runs.clone().next();
+        let last_start = last_run.map_or(0, Run::began);
         if let Some(schedule) = self.parsed_schedule() {
             if let Some(tick) = self.stored_missed_tick(last_start, now) {
                 return Some(Due { unix_ms: tick, overdue_unix_ms: tick });
             }
             let loaded_at = self.awaited_since().filter(|since| *since <= horizon).unwrap_or(0);
             let paused_until = self.pause.as_ref().map_or(0, |pause| pause.until_unix_ms);
-            let tick = schedule.next_tick(last_start.max(loaded_at).max(paused_until))?;
-            let delay = self.allowed_delay_ms.unwrap_or_else(|| schedule.usual_delay_ms(tick));
-            return Some(Due { unix_ms: tick, overdue_unix_ms: tick.saturating_add(delay) });
+            let delay = |tick| self.allowed_delay_ms.unwrap_or_else(|| schedule.usual_delay_ms(tick));
+            let tick = match last_start.max(loaded_at).max(paused_until) {
+                // All runs come from a wrong clock, so take the latest tick that is overdue.
+                0 if last_run.is_none() => {
+                    schedule.latest_tick(now.saturating_sub(delay(schedule.latest_tick(now)?).saturating_add(1)))?
+                }
+                since => schedule.next_tick(since)?,
+            };
+            return Some(Due { unix_ms: tick, overdue_unix_ms: tick.saturating_add(delay(tick)) });
         }
         let period = self.period_ms?;
+        if last_run.is_none() {
+            return Some(Due { unix_ms: now, overdue_unix_ms: 0 }); // only a wrong clock has said when it last ran
+        }
         // A manual run does the work, but begins no period.
         let period_began = runs.find(|run| !run.is_untimed).map_or(last_start, Run::began);
         let overdue_unix_ms = last_start.saturating_add(period).saturating_add(period / 2);

@@ -45,6 +45,9 @@ pub enum Problem<'a> {
     /// A host has begun a tick that is more than a minute in the future, so some clock is wrong. The value is that
     /// tick, in milliseconds since 1970.
     FutureTick(u64),
+    /// A host refuses the job because its time zone is only implied and gives other ticks, or two different crontabs
+    /// share the job. [`Job::conflict`] has the details.
+    Conflict,
 }
 
 impl Job {
@@ -68,6 +71,7 @@ impl Job {
             is_overdue.then_some(Problem::Overdue),
             too_long.map(Problem::TooLong),
             future_tick.map(Problem::FutureTick),
+            self.conflict(now_unix_ms).map(|_| Problem::Conflict),
         ];
         Health { next_due_unix_ms, problems: problems.into_iter().flatten().collect(), pause }
     }
@@ -156,6 +160,7 @@ impl Problem<'_> {
             Self::Overdue => "overdue",
             Self::TooLong(_) => "too_long",
             Self::FutureTick(_) => "future_tick",
+            Self::Conflict => "conflict",
         }
     }
 }
@@ -219,6 +224,7 @@ mod tests {
     fn a_start_in_the_future_does_not_silence_the_check() {
         let job = on_weekdays(&[run("succeeded", FRIDAY + 400 * DAY_MS, json!({}))]);
         assert_eq!(problems(&job, FRIDAY), ["overdue"]);
+        assert_eq!(job.health(FRIDAY).next_due_unix_ms, Some(FRIDAY - DAY_MS));
     }
 
     #[test]

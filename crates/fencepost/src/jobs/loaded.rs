@@ -42,7 +42,7 @@ struct Change {
 
 impl Jobs {
     /// Records that a timer has this job, and returns the record. `started_unix_ms` is `None` for a client of the
-    /// service, which may be no timer at all.
+    /// service, which may be no timer at all. Fails if this host [refuses](Self::check_zone) the job.
     pub(crate) async fn note_loaded(
         &self,
         name: &LockName,
@@ -54,6 +54,7 @@ impl Jobs {
         let mut found = cell.fetch().await?;
         loop {
             let mut job = found.value.clone().unwrap_or_else(|| Job::new(name));
+            self.check_zone(&job, schedule, wall_unix_ms(&*self.client.clock)).await?;
             match started_unix_ms {
                 Some(started) => self.load(name, &mut job, schedule, allowed_delay, started).await?,
                 None => self.ask(name, &mut job, schedule, allowed_delay).await?,
@@ -93,6 +94,7 @@ impl Jobs {
         }
         job.loaded.get_or_insert_with(|| Loaded::new(schedule, now));
         job.loaded_before = None;
+        job.end_refusal(schedule, started_unix_ms);
         Ok(())
     }
 
@@ -243,7 +245,7 @@ impl Loaded {
 
     /// Its first tick after this time, and after it was loaded.
     pub(super) fn next_tick(&self, unix_ms: u64) -> Option<u64> {
-        Schedule::new(&self.schedule, &self.time_zone).ok()?.next_tick(unix_ms.max(self.since_unix_ms))
+        Schedule::lenient(&self.schedule, &self.time_zone).ok()?.next_tick(unix_ms.max(self.since_unix_ms))
     }
 
     pub(super) fn is(&self, schedule: &Schedule, now_unix_ms: u64) -> bool {

@@ -5,12 +5,14 @@
 //! **The tick log names ticks, and never expires.** So no clock of a store takes part, however coarse it is. Rejected:
 //! a cell for each tick, which must expire; the job's history, whose writes may fail without stopping the work.
 //!
-//! **It keeps several ticks.** A host whose clock is a year ahead then uses up one tick. Rejected: only the highest
-//! tick, which would stop the job for that year.
+//! **It keeps the ticks that have begun last, and the highest one.** So a host whose clock is a year ahead uses up only
+//! the ticks that it runs, and the others see it. Rejected: keeping the highest ticks, which would stop the job for
+//! that year.
 //!
 //! **`forget` keeps the ticks of the past.** Otherwise a host that waits or comes late would run the latest one again.
 //! Rejected: refusing while the lock is held, which misses the host that comes late.
 
+mod dropped;
 mod pause;
 mod skipped;
 mod stops;
@@ -27,8 +29,8 @@ use fencepost_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use self::pause::Stored;
 pub(crate) use self::stops::AttemptNumber;
+use self::{dropped::Dropped, pause::Stored};
 pub use self::{
     pause::Pause,
     skipped::{SkipReason, Skipped},
@@ -46,13 +48,15 @@ const KEPT_TICKS: usize = 8;
 /// By how much a tick may lie in the future without a warning, in milliseconds.
 pub(super) const USUAL_SKEW_MS: u64 = 60_000;
 
-/// The highest ticks that have begun, in falling order.
+/// Some ticks that have begun, in falling order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(from = "Stored", into = "Stored")]
 pub(crate) struct TickLog {
     ticks: Vec<Entry>,
     /// The last pause, as an entry whose tick is the time at which the pause ends.
     pause: Option<Entry>,
+    /// `None` if an older host has written the log last.
+    dropped: Option<Dropped>,
 }
 
 /// The last attempt at a tick.
@@ -71,6 +75,9 @@ pub(crate) struct Entry {
     pub(crate) by: Claimant,
     pub(crate) grant: GrantId,
     pub(crate) end: Option<End>,
+    /// Rises with each attempt that begins, whatever its tick is. Older entries lack it.
+    #[serde(default)]
+    pub(crate) serial: u64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -120,6 +127,9 @@ impl TickLog {
             }
             let is_held = client.store.inspect(Some(name)).await?.iter().any(|lock| !lock.holders.is_empty());
             tick_log.ticks.retain(|entry| entry.tick_unix_ms <= horizon || is_held && entry.end.is_none());
+            if let Some(dropped) = &mut tick_log.dropped {
+                dropped.end_at(horizon);
+            }
             if cell.write(&found, &serde_json::json!(tick_log)).await?.is_ok() {
                 return Ok(());
             }
@@ -183,22 +193,35 @@ impl TickLog {
             return skip(SkipReason::Paused, pause);
         }
 
-        // A full tick log has dropped its oldest ticks, so a tick older than all its entries may have run.
-        let lowest = self.ticks.get(KEPT_TICKS - 1);
-        match self.latest(now_unix_ms).into_iter().chain(lowest).find(|entry| entry.tick_unix_ms > tick_unix_ms) {
-            Some(later) => skip(SkipReason::Superseded, later),
-            None => Ok(previous),
+        if let Some(later) = self.latest(now_unix_ms).filter(|entry| entry.tick_unix_ms > tick_unix_ms) {
+            return skip(SkipReason::Superseded, later);
+        }
+        match self.dropped().superseding(tick_unix_ms, now_unix_ms) {
+            Some(by) if previous.is_none() => Err(Skipped { tick_unix_ms, reason: SkipReason::Superseded, by }),
+            _ => Ok(previous),
         }
     }
 
     pub(crate) fn begin(&mut self, entry: Entry) {
+        let mut dropped = self.dropped();
+        let serial = self.ticks.iter().map(|known| known.serial).max().unwrap_or(0).saturating_add(1);
         self.ticks.retain(|known| known.tick_unix_ms != entry.tick_unix_ms);
-        self.ticks.push(entry);
+        self.ticks.push(Entry { serial, ..entry });
         self.ticks.sort_by_key(|entry| Reverse(entry.tick_unix_ms));
-        self.ticks.truncate(KEPT_TICKS);
-        let lowest = self.ticks.get(KEPT_TICKS - 1);
-        // Once a full log has only later ticks, `admit` skips the paused ones without the pause.
-        self.pause.take_if(|pause| lowest.is_some_and(|lowest| lowest.tick_unix_ms > pause.tick_unix_ms));
+
+        // The search leaves out the highest tick, and prefers the lowest among entries without a serial.
+        while self.ticks.len() > KEPT_TICKS
+            && let Some(place) = (1..self.ticks.len()).rev().min_by_key(|place| self.ticks[*place].serial)
+        {
+            dropped.add(self.ticks.remove(place));
+        }
+        self.dropped = Some(dropped);
+    }
+
+    /// An older host drops the lowest ticks of a full log, so any tick before them may have run.
+    fn dropped(&self) -> Dropped {
+        let of_older_host = || self.ticks.get(KEPT_TICKS - 1).map(Dropped::all_before);
+        self.dropped.clone().or_else(of_older_host).unwrap_or_default()
     }
 
     /// Adds `entry` as a success, unless its tick has one or a later tick has begun. Returns whether it did.

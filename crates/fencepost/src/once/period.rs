@@ -2,6 +2,12 @@
 //!
 //! A host takes the turn by writing a cell that expires after one period. While that cell exists, nobody else is due,
 //! except a host whose own period is shorter and has passed.
+//!
+//! # Design
+//!
+//! **A tick that is slightly early takes the next turn at once.** A timer whose interval equals the period is early
+//! about every other time. The new period inherits what was left of the old one, so callers that come all the time gain
+//! almost nothing. Rejected: waiting for the end of the period, which would block a caller for up to a minute.
 
 use std::{sync::Arc, time::Duration};
 
@@ -22,6 +28,11 @@ const REMEMBERED_PERIODS: u32 = 1_000;
 const MAX_REMEMBERED: Duration = Duration::from_secs(30 * 24 * 60 * 60);
 /// By how much a period may outlast its length without a warning. The request that begins it takes some time.
 const USUAL_DELAY: Duration = Duration::from_millis(250);
+/// A tick may be early by a tenth of the period, but at most by this much.
+const MAX_EARLY: Duration = Duration::from_secs(60);
+/// The next period does not inherit this much of an early tick's lead. Each period begins a little late, by the time of
+/// a request and by the rounding of a coarse clock, and those delays must not add up.
+const FORGIVEN_LEAD: Duration = Duration::from_secs(5);
 
 /// Lets recurring work run at most once per period, however many hosts try to start it.
 ///
@@ -29,7 +40,7 @@ const USUAL_DELAY: Duration = Duration::from_millis(250);
 /// cleanup. It has no timer of its own and does not retry a failed run, so if you need either, use
 /// [`Scheduled`](crate::scheduler::Scheduled). Created by [`Locks::once_per`](crate::Locks::once_per).
 ///
-/// The first caller gets the *turn*, and nobody gets another until the period has passed on the store's clock. Most
+/// The first caller gets the *turn*, and nobody gets another until the period is over on the store's clock. Most
 /// programs only need [`run_if_due`](OncePer::run_if_due), which takes the turn, does the work under a lock and records
 /// the run.
 ///
@@ -52,10 +63,10 @@ const USUAL_DELAY: Duration = Duration::from_millis(250);
 ///
 /// # Choosing the period
 ///
-/// Make the period a little shorter than your timer's interval, or a call that comes slightly early is skipped. That
-/// matters most on a store with a coarse clock, where a period lasts a few seconds longer than you asked for. A call
-/// that misses its turn for that reason logs a warning. `Scheduled` avoids the problem, because it does not use the
-/// store's clock.
+/// Use your timer's interval. Since no timer is exact, [`run_if_due`](OncePer::run_if_due) and a [`Tick`](super::Tick)
+/// also get the turn if they are early by up to a tenth of the period, but at most a minute. On a store with a coarse
+/// clock, a period lasts a few seconds longer than you asked for, which that margin covers from a period of a minute
+/// on. A call that misses its turn for that reason logs a warning.
 ///
 /// If you shorten the period, the one that is in progress ends up to a second later than the new length implies. If you
 /// lengthen it, the new length applies from the next turn.
@@ -125,7 +136,8 @@ impl OncePer {
     /// Takes the turn for the current period, unless someone has already had it.
     ///
     /// Unlike [`run_if_due`](OncePer::run_if_due), this takes no lock and records no run, so work that lasts longer
-    /// than the period can overlap with the next turn.
+    /// than the period can overlap with the next turn. It also makes no allowance for a timer that fires early, so use
+    /// [`tick`](OncePer::tick) if a timer calls it.
     ///
     /// # Errors
     /// The same as for [`Cell::update`]. If the outcome is unknown, the turn may have been used up without anyone doing
@@ -134,21 +146,29 @@ impl OncePer {
     /// # Cancel safety
     /// If you drop the future, the turn may have been used up.
     pub async fn claim(&self) -> Result<Due, Error> {
+        self.claim_early_by(Duration::ZERO).await
+    }
+
+    /// Like [`claim`](Self::claim), but also takes the turn if no more than `margin` of the period is left.
+    pub(super) async fn claim_early_by(&self, margin: Duration) -> Result<Due, Error> {
         let mut found = self.cell.fetch().await?;
         loop {
-            if let Some(taken) = found.value.take()
-                && !self.has_passed_since(&taken, found.seen).await?
-            {
-                self.warn_if_overlong(&taken);
-                return Ok(taken.into_later());
+            let mut lead = Duration::ZERO;
+            if let Some(taken) = found.value.take() {
+                let Some(left) = self.left_within(margin, &taken, found.seen).await? else {
+                    self.warn_if_overlong(&taken);
+                    return Ok(taken.into_later());
+                };
+                lead = left;
             }
+            let lasts = (self.period + lead.saturating_sub(FORGIVEN_LEAD)).min(Ttl::MAX);
 
             let taken = Taken {
                 claimant: (*self.client.claimant).clone(),
                 since_unix_ms: wall_unix_ms(&*self.client.clock),
                 period_ms: self.period.as_millis() as u64,
             };
-            match self.cell.write(&found, &taken).await? {
+            match self.cell.clone().expiring(lasts)?.write(&found, &taken).await? {
                 Ok(version) => return Ok(Due::Now(Turn { taken, records: vec![(self.cell.clone(), version)] })),
                 Err(newer) => found = newer,
             }
@@ -162,28 +182,44 @@ impl OncePer {
         if age > self.period + USUAL_DELAY {
             tracing::warn!(
                 "this call of {:?} is skipped, although the last one began {age:.1?} ago and the period is {:?}: the \
-                 store's clock is coarse, or the clocks of the hosts differ; use a schedule, or a period that is at \
-                 least 5 s shorter than the timer's interval",
+                 store's clock is coarse, or the clocks of the hosts differ; use a schedule, which does not \
+                 depend on the store's clock",
                 self.name,
                 self.period
             );
         }
     }
 
-    /// Whether the period of this turn is over.
-    pub(super) async fn is_over(&self, turn: &Taken) -> Result<bool, Error> {
-        let found = self.cell.fetch().await?;
-        Ok(found.value.as_ref() != Some(turn) || self.has_passed_since(turn, found.seen).await?)
+    /// By how much a timer's tick may be early.
+    pub(super) fn margin(&self) -> Duration {
+        margin_of(self.period)
     }
 
-    /// Whether this client's period has passed since a turn whose cell still exists, because it was taken with a longer
-    /// period. That is so once the cell has no more time left than the difference between the two periods. The client
-    /// waits for one more second, since etcd rounds the time that is left down.
-    async fn has_passed_since(&self, taken: &Taken, seen: Expected) -> Result<bool, Error> {
-        let longer_by = Duration::from_millis(taken.period_ms).saturating_sub(self.period);
-        let Some(most_left) = longer_by.checked_sub(Duration::from_secs(1)) else { return Ok(false) };
-        Ok(self.cell.expires_in(seen).await?.is_some_and(|left| left <= most_left))
+    /// Whether the period of this turn is over, or will be within the margin of a tick.
+    pub(super) async fn is_over(&self, turn: &Taken) -> Result<bool, Error> {
+        let found = self.cell.fetch().await?;
+        Ok(found.value.as_ref() != Some(turn) || self.left_within(self.margin(), turn, found.seen).await?.is_some())
     }
+
+    /// How much of this client's period is left after a turn whose cell was `seen`, unless that is more than `margin`.
+    ///
+    /// If the turn was taken with a longer period, this client's own ends when the cell has only the difference between
+    /// the two left. The client waits for one more second then, since etcd rounds the time that is left down.
+    async fn left_within(&self, margin: Duration, taken: &Taken, seen: Expected) -> Result<Option<Duration>, Error> {
+        let their_period = Duration::from_millis(taken.period_ms);
+        let margin = margin.min(margin_of(their_period));
+        let surplus = their_period.saturating_sub(self.period).saturating_sub(Duration::from_secs(1));
+        if margin.is_zero() && surplus.is_zero() {
+            return Ok(None);
+        }
+        // A cell that is gone has just expired, or has a new turn, which the next write finds.
+        let left = self.cell.expires_in(seen).await?.unwrap_or_default().saturating_sub(surplus);
+        Ok((left <= margin).then_some(left))
+    }
+}
+
+fn margin_of(period: Duration) -> Duration {
+    (period / 10).min(MAX_EARLY)
 }
 
 impl Taken {

@@ -15,8 +15,8 @@ use crate::cell::Versioned;
 ///
 /// Without it, a host that waits longer than the period would find the work due again, and repeat what the lock's last
 /// holder has just done. With it, you get no turn if another tick has taken one since your timer fired, or less than a
-/// period before, however long you waited. The store remembers a turn for 1,000 periods, but at most 30 days. Created
-/// by [`OncePer::tick`].
+/// period before, however long you waited. A tick may be [slightly early](OncePer#choosing-the-period). The store
+/// remembers a turn for 1,000 periods, but at most 30 days. Created by [`OncePer::tick`].
 ///
 /// # Examples
 ///
@@ -27,7 +27,7 @@ use crate::cell::Versioned;
 /// use std::time::Duration;
 ///
 /// let locks = Locks::open("memory:tick").await?.for_efficiency();
-/// let tick = locks.once_per("cleanup", Duration::from_secs(55))?.tick().await?;
+/// let tick = locks.once_per("cleanup", Duration::from_secs(60))?.tick().await?;
 /// let _lease = locks.lock("cleanup").await?; // can take longer than the period
 /// if let Due::Now(_) = tick.claim().await? {
 ///     println!("clean up");
@@ -39,7 +39,7 @@ use crate::cell::Versioned;
 #[must_use = "nothing happens before `claim`"]
 pub struct Tick {
     work: OncePer,
-    /// The last turn, if its period was over at the tick.
+    /// The last turn, if its period was over at the tick, or nearly so.
     previous: Option<Taken>,
 }
 
@@ -78,7 +78,7 @@ impl Tick {
         if let Some(turn) = last.value.take().filter(|turn| self.previous.as_ref() != Some(turn)) {
             return Ok(turn.into_later());
         }
-        let mut due = self.work.claim().await?;
+        let mut due = self.work.claim_early_by(self.work.margin()).await?;
         if let Due::Now(turn) = &mut due {
             match self.remember(&turn.taken, last).await {
                 Ok(version) => turn.records.push((self.work.last_turn, version)),

@@ -145,7 +145,9 @@ impl ScheduledCall {
     ///
     /// # Errors
     /// Fails with [`ErrorKind::Lost`] if `max_hold` ends the lease, or if the lease is lost again after the wait
-    /// timeout. Other errors are the same as for `acquire` and [`Cell::update`](crate::cell::Cell::update).
+    /// timeout. Fails with [`ErrorKind::Mismatch`] if the schedule is [local](crate::scheduler::Schedule::local), and
+    /// has other ticks in the job's time zone. Other errors are the same as for `acquire` and
+    /// [`Cell::update`](crate::cell::Cell::update).
     ///
     /// # Cancel safety
     /// This call is cancel safe. If you drop the future, or after an error, the client [gives
@@ -163,6 +165,7 @@ impl ScheduledCall {
         let limit = self.settings.wait.unwrap_or_else(|| self.until_next_tick().into());
         let mut pause = None;
         let mut is_last_try = false;
+        let is_zone_checked = self.settings.check_zone().await?;
 
         loop {
             let lease = match self.while_due(acquire(limit.left_after(clock.now().since(began)))).await? {
@@ -173,6 +176,9 @@ impl ScheduledCall {
 
             let acquired_at = clock.now();
             let pending = PendingTurn::new(&self.settings, lease);
+            if !is_zone_checked {
+                self.settings.check_zone().await?;
+            }
             match pending.lease().run(self.claim(&pending, &mut pause)).await.and_then(|claimed| claimed) {
                 Ok(Ok(attempt)) => {
                     let (lease, turn) = pending.confirm(self.tick_unix_ms, attempt);

@@ -18,7 +18,7 @@ use super::{
     settings::Settings,
 };
 use crate::jobs::{
-    Job, Jobs, Outcome, Run,
+    Job, Jobs, Outcome, Run, is_refusal,
     tick_log::{AttemptNumber, Entry, SkipReason},
 };
 
@@ -72,7 +72,7 @@ impl<P: Purpose> Scheduled<P> {
         let settings = &self.settings;
         let now = wall_unix_ms(&*settings.client.clock);
         let ticks @ (latest, next) = settings.ticks_around(now)?;
-        let (state, ask_again) = settings.load_and_read_state(latest, None).await;
+        let (state, ask_again) = settings.load_and_read_state(latest, None).await?;
         let ask_again = ask_again.filter(|pause| *pause < Duration::from_millis(next - now));
         // A client with a new schedule must ask again in time, even if the tick needs no further look.
         let decision = match (settings.decide(Arrival::Again, state, ticks), ask_again) {
@@ -142,15 +142,15 @@ impl Settings {
 
     /// Reads the tick's state, and notes this host's schedule in the job's record, since it can be new even if the tick
     /// needs no run. A client of the service has no `started_unix_ms`, and the second result tells it how soon it must
-    /// ask again so that its schedule keeps counting.
+    /// ask again so that its schedule keeps counting. The only error is that this host refuses the job.
     pub(super) async fn load_and_read_state(
         &self,
         tick_unix_ms: u64,
         started_unix_ms: Option<u64>,
-    ) -> (TickState, Option<Duration>) {
+    ) -> Result<(TickState, Option<Duration>), Error> {
         let state = self.read_state(tick_unix_ms).await;
         if state == TickState::Unknown {
-            return (state, None);
+            return Ok((state, None));
         }
 
         let clock = &*self.client.clock;
@@ -161,7 +161,8 @@ impl Settings {
             Ok::<_, Error>((self.refine_by_record(state, tick_unix_ms, &jobs, job).await?, ask_again))
         };
         let state = match clock::within(clock, LOOK_WITHIN, boxed(load)).await {
-            Some(Ok(loaded)) => return loaded,
+            Some(Ok(loaded)) => return Ok(loaded),
+            Some(Err(error)) if is_refusal(&error) => return Err(error),
             // Without the record, the tick log's state stands if it calls for a run, which must not be held up.
             _ if matches!(state, TickState::Expected | TickState::AttemptsLeft) => state,
             Some(Err(error)) if error.is_worth_waiting_out() => TickState::Unknown,
@@ -169,7 +170,21 @@ impl Settings {
             // Waiting cannot fix this error. The first run reports it, when it tries to write the record.
             Some(_) => state,
         };
-        (state, None)
+        Ok((state, None))
+    }
+
+    /// Fails if this host refuses the job because of its time zone. Returns `false` if the store has not answered.
+    pub(super) async fn check_zone(&self) -> Result<bool, Error> {
+        if !self.schedule.is_zone_implied() {
+            return Ok(true);
+        }
+        let clock = &*self.client.clock;
+        let jobs = Jobs { client: self.client.clone() };
+        // A slow or damaged record must not hold up a run.
+        let Some(Ok(job)) = clock::within(clock, LOOK_WITHIN, boxed(jobs.read_once(&self.name))).await else {
+            return Ok(false);
+        };
+        jobs.check_zone(&job, &self.schedule, wall_unix_ms(clock)).await.map(|()| true)
     }
 
     /// Adds what the record knows about a tick that has not begun: whether a timer expected it, and any manual runs.

@@ -24,7 +24,10 @@ use super::{
     settings::Settings,
     turn::TickTurn,
 };
-use crate::lease::{Hold, Lease};
+use crate::{
+    jobs::is_refusal,
+    lease::{Hold, Lease},
+};
 
 /// A sleep reads the time of day this often, since somebody can set the clock.
 const READ_CLOCK_EVERY: Duration = Duration::from_secs(10);
@@ -105,7 +108,8 @@ impl Timer {
     ///
     /// # Errors
     /// Returns the errors of [`Scheduled::call`] and [`ScheduledCall::begin`] that waiting cannot fix, such as a
-    /// missing permission or a closed client. You can call it again afterwards.
+    /// missing permission or a closed client. You can call it again afterwards. If this host refuses the job because of
+    /// its time zone, that is an error only at the start. Later it is logged, and the timer skips the tick.
     ///
     /// # Cancel safety
     /// The same as for [`ScheduledCall::begin`]. The next call continues with the same tick.
@@ -138,7 +142,11 @@ impl Timer {
                     clock::sleep(&*settings.client.clock, backoff.pause()).await;
                     continue;
                 }
-                Err(error) => return Err(error),
+                Err(error) => {
+                    self.tolerate(error)?;
+                    self.move_past(&settings, tick);
+                    continue;
+                }
             };
 
             outage = None;
@@ -175,7 +183,10 @@ impl Timer {
             let state = match arrival {
                 Arrival::Before => TickState::Unknown, // the call reads the tick log
                 Arrival::Again if self.has_loaded => settings.read_state(latest).await,
-                _ => settings.load_and_read_state(latest, Some(self.started_unix_ms)).await.0,
+                _ => match settings.load_and_read_state(latest, Some(self.started_unix_ms)).await {
+                    Ok((state, _)) => state,
+                    Err(error) => self.tolerate(error).map(|()| TickState::Settled)?,
+                },
             };
             self.has_loaded |= state != TickState::Unknown;
             if let Some(warning) = settings.missed_tick_warning(arrival, state, latest) {
@@ -197,6 +208,17 @@ impl Timer {
                 clock::sleep(clock, Duration::from_millis(until - time).min(READ_CLOCK_EVERY)).await;
             }
         }
+    }
+
+    /// Logs the refusal of a job that this host had accepted, and returns any other error. Another host has changed the
+    /// job's zone, and the rollout of that change must not end the programs that it is about to replace.
+    fn tolerate(&self, error: Error) -> Result<(), Error> {
+        let was_accepted = self.has_loaded || !self.is_starting;
+        if !was_accepted || !is_refusal(&error) {
+            return Err(error);
+        }
+        tracing::error!("{error}");
+        Ok(())
     }
 
     fn arrival(&self, settings: &Settings, tick_unix_ms: u64) -> Arrival {

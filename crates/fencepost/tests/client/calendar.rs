@@ -115,15 +115,47 @@ fn forms_of_other_timers_with_one_meaning_are_accepted() {
 }
 
 #[test]
-fn an_expression_that_spring_or_quartz_reads_differently_keeps_its_meaning_and_warns() {
-    let warnings = |expression| Schedule::new(expression, "UTC").unwrap().warnings(NEW_YEAR_2026_MS).concat();
-    assert_eq!(ticks("0 0 9 1-7 * MON", "UTC", 1), ["01-01T09:00", "01-02T09:00"]);
-    assert!(warnings("0 0 9 1-7 * MON").contains("in Spring both must; for both, write +MON"));
+fn an_expression_that_spring_or_quartz_reads_differently_is_refused_with_both_spellings() {
+    for (ambiguous, theirs, crons) in [
+        ("0 0 9 1-7 * MON", "0 0 9 1-7 * +MON", "0 0 9 1-7 * *; 0 0 9 * * MON"),
+        ("0 0 9 ? * 2-6", "0 0 9 ? * MON-FRI", "0 0 9 * * 2-6"),
+        ("0 0 9 ? * 1,7", "0 0 9 ? * SUN,SAT", "0 0 9 * * 1,7"),
+        ("0 0 9 ? * 2#1", "0 0 9 ? * MON#1", "0 0 9 * * 2#1"),
+        ("0 0 9 ? * 6L", "0 0 9 ? * FRIL", "0 0 9 * * 6L"),
+        ("0 0 9 ? * 2/2", "0 0 9 ? * MON-SAT/2", "0 0 9 * * 2/2"),
+    ] {
+        for refused in [Schedule::new(ambiguous, "UTC"), Schedule::local(&format!("@daily; {ambiguous}"))] {
+            let message = refused.unwrap_err().to_string();
+            assert!(message.contains(&format!("{theirs:?}")) && message.contains(&format!("{crons:?}")), "{message}");
+        }
+
+        // A stored schedule keeps the meaning that it has in cron.
+        let stored = Schedule::lenient(ambiguous, "UTC").unwrap();
+        let [theirs, crons] = [theirs, crons].map(|expression| Schedule::new(expression, "UTC").unwrap());
+        let by_day = |schedule: &Schedule| {
+            Vec::from_iter((0..60).map(|day| schedule.next_tick(NEW_YEAR_2026_MS + day * 86_400_000)))
+        };
+        assert_eq!(by_day(&stored), by_day(&crons), "{ambiguous}");
+        assert_ne!(by_day(&stored), by_day(&theirs), "{ambiguous}");
+    }
+
+    assert_eq!(ticks("0 9 1-7 * MON", "UTC", 1), ["01-01T09:00", "01-02T09:00"]);
     assert_eq!(ticks("0 0 9 1-7 * +MON", "UTC", 1), ["01-05T09:00", "02-02T09:00"]);
-    assert!(warnings("@daily; 0 0 9 ? * 2-6").contains("Quartz counts Sunday as 1"));
-    for plain in
-        ["0 9 1-7 * MON", "0 0 9 1-7 * +MON", "0 0 9 ? * MON#1", "0 0 9 * * 1-5", "0 0 9 ? * 0-4", "0 0 9 1 * ?"]
+    for plain in ["0 9 1-7 * MON", "0 9 ? * 2", "0 0 9 * * 1-5", "0 0 9 ? * 0-4", "0 0 9 1 * ?"] {
+        assert_eq!(Schedule::new(plain, "UTC").unwrap().warnings(NEW_YEAR_2026_MS), [""; 0], "{plain}");
+    }
+}
+
+#[test]
+fn a_step_that_is_larger_than_its_field_keeps_its_ticks_and_warns() {
+    let warnings = |expression| Schedule::new(expression, "UTC").unwrap().warnings(NEW_YEAR_2026_MS).concat();
+    assert_eq!(ticks::<3>("*/90 * * * *", "UTC", 1), ticks::<3>("0 * * * *", "UTC", 1));
+    for (expression, step) in
+        [("*/90 * * * *", 90), ("*/360 * * * *", 360), ("0 */48 * * *", 48), ("*/61 * * * * *", 61)]
     {
+        assert!(warnings(expression).contains(&format!("the step {step} is larger")), "{expression}");
+    }
+    for plain in ["*/60 * * * *", "0 */24 * * *", "0 0 */31 */12 */7", "@daily"] {
         assert_eq!(warnings(plain), "", "{plain}");
     }
 }

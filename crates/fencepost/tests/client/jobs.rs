@@ -88,6 +88,32 @@ async fn periodic_work_records_how_it_ended_and_nothing_if_it_is_not_due() {
     }
 }
 
+/// How many of the calls run, if each comes this many milliseconds after the last.
+async fn runs_of_hourly_work(space: &str, pauses_ms: impl Iterator<Item = u64>) -> usize {
+    let clock = ManualClock::new();
+    let work = crate::open_on(space, &clock).await.once_per("a", HOUR).unwrap();
+    let mut runs = 0;
+    for pause_ms in pauses_ms {
+        clock.advance(Duration::from_millis(pause_ms));
+        runs += work.run_if_due(async { io::Result::Ok(()) }).await.unwrap().iter().count();
+    }
+    runs
+}
+
+#[tokio::test]
+async fn a_timer_whose_interval_equals_the_period_loses_no_run_to_jitter_or_drift() {
+    let jitter = [3_659_000, 3_541_000].into_iter().cycle().take(100);
+    assert_eq!(runs_of_hourly_work("period-jitter", jitter).await, 100);
+    assert_eq!(runs_of_hourly_work("period-drift", std::iter::repeat_n(3_597_000, 100)).await, 100);
+}
+
+#[tokio::test]
+async fn callers_that_come_too_often_do_not_shorten_the_period() {
+    assert_eq!(runs_of_hourly_work("period-too-early", [0, 3_539_000].into_iter()).await, 1);
+    // Each call is 50 s early, so the second one in a row is beyond the margin.
+    assert_eq!(runs_of_hourly_work("period-too-often", [0, 3_550_000, 3_550_000].into_iter()).await, 2);
+}
+
 #[tokio::test]
 async fn a_later_grant_of_the_same_process_does_not_keep_a_run_alive() {
     let locks = open("vanished").await;

@@ -1,6 +1,8 @@
 //! Work that is done once for each tick of a schedule. The clock starts at 01:00 on a day in 1970.
 
 mod alarms;
+mod clocks;
+mod conflicts;
 mod endings;
 mod operating;
 mod records;

@@ -23,7 +23,7 @@ pub(crate) const CONTENT_TYPE: (&str, &str) = ("content-type", "text/plain; vers
 /// The end of a gauge's name, its description, and its value for a job.
 type Gauge = (&'static str, &'static str, fn(&Job, &Health<'_>) -> Option<f64>);
 
-const GAUGES: [Gauge; 11] = [
+const GAUGES: [Gauge; 12] = [
     ("last_start_timestamp_seconds", "When the last run started", |job, _| {
         Some(seconds(job.runs.first()?.started_unix_ms))
     }),
@@ -38,6 +38,7 @@ const GAUGES: [Gauge; 11] = [
     ("overdue", "Whether a run is due and has not started in time", |_, health| has(health, "overdue")),
     ("running_too_long", "Whether a run takes too long", |_, health| has(health, "too_long")),
     ("future_tick", "Whether a wrong clock has used up a later tick", |_, health| has(health, "future_tick")),
+    ("conflict", "Whether a host refuses the job, or two crontabs share it", |_, health| has(health, "conflict")),
     ("paused", "Whether the job is paused", |_, health| Some(health.pause.is_some().into())),
     ("running", "How many runs are under way", |job, _| {
         Some(job.runs.iter().filter(|run| run.outcome == Outcome::Running).count() as f64)

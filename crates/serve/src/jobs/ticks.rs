@@ -6,8 +6,8 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State};
 use fencepost::{
     Efficiency, Error, ErrorKind, Lease, LockName,
-    clock::wall_unix_ms,
-    jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED},
+    clock::{self, wall_unix_ms},
+    jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED, is_refusal},
     lock::{AnyMode, Owner},
     scheduler::{DEFAULT_RETRY_PAUSE, LatestTick, MAX_ATTEMPTS, Outlook, Schedule, Scheduled, TickBegun, TickTurn},
 };
@@ -28,6 +28,9 @@ use crate::{
     problem::Problem,
 };
 
+/// How long `next` waits for the store to end the alarm about a refusal.
+const END_REFUSAL_WITHIN: Duration = Duration::from_secs(2);
+
 /// A call by a timer.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -38,6 +41,13 @@ pub(crate) struct BeginTick {
     /// The time zone of the schedule. The default is UTC.
     #[schema(example = "Europe/Berlin")]
     time_zone: Option<String>,
+    /// In place of `time_zone`: the zone of your host, if nobody has chosen one for the job. You get no tick if the job
+    /// has a zone in which the schedule has other ticks.
+    #[schema(example = "Europe/Berlin")]
+    local_time_zone: Option<String>,
+    /// Set it when your timer starts. The request then fails, instead of warning, if Spring or Quartz would read the
+    /// schedule differently, or if the job does not accept your `local_time_zone`.
+    strict: Option<bool>,
     /// How many runs a tick may have, if runs fail or vanish. The default is 1.
     #[schema(minimum = 1, maximum = 100)]
     attempts: Option<u32>,
@@ -68,7 +78,7 @@ struct Verdict {
     /// If it is due: which run of the tick this is, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
-    /// If it is not due: `succeeded`, `running`, `failed`, `superseded` or `paused`.
+    /// If it is not due: `succeeded`, `running`, `failed`, `superseded`, `paused` or `other_time_zone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
     /// The reason, for people.
@@ -176,7 +186,14 @@ pub(crate) async fn next_tick(
     let schedule = begin.schedule()?;
     let job = begin.job(&app, &name, schedule.clone())?;
     input::ttl(begin.ttl)?;
-    let Outlook { latest: state, catch_up, missed, .. } = job.outlook().await?;
+    let (state, catch_up, missed, refusal) = match job.outlook().await {
+        Ok(Outlook { latest, catch_up, missed, .. }) => (latest, catch_up, missed, None),
+        Err(error) => (LatestTick::Over, false, None, Some(begin.tolerate(error)?)),
+    };
+    if begin.is_strict() && begin.time_zone.is_some() {
+        // If this fails, the alarm ends by itself.
+        clock::within(&**app.locks.clock(), END_REFUSAL_WITHIN, app.locks.jobs().end_refusal(&name)).await;
+    }
     let now = wall_unix_ms(&**app.locks.clock());
     let tick = schedule.next_tick(now).ok_or_else(|| Problem::field("schedule", "it has no further tick"))?;
     let remaining_ms = tick.saturating_sub(now);
@@ -192,7 +209,7 @@ pub(crate) async fn next_tick(
         recheck_ms: recheck_ms.filter(|recheck_ms| *recheck_ms < remaining_ms),
         latest_tick_unix_ms: latest,
         elapsed_ms: latest.map(|latest| now.saturating_sub(latest)),
-        warning: in_one_text(schedule.warnings(now)),
+        warning: in_one_text(refusal.into_iter().chain(schedule.warnings(now))),
     }))
 }
 
@@ -218,11 +235,17 @@ pub(crate) async fn begin_tick(
     app.has_room()?;
     let schedule = begin.schedule()?;
     let job = begin.job(&app, &name, schedule.clone())?;
-    let taking = Taking { ttl: begin.ttl, max_hold: begin.max_hold, client: begin.client, ..Taking::default() };
+    let taking = Taking { ttl: begin.ttl, max_hold: begin.max_hold, client: begin.client.clone(), ..Taking::default() };
     let mut request = Request::new(name, &taking, &peer, access)?;
     let ttl = request.detach(&app);
     let call = app.stopping.unless_begun(job.call()).await?;
-    let begun = app.stopping.unless_begun(call.begin(|wait| request.of(&app, wait).standing_by().attempt())).await?;
+    let beginning = async {
+        match call.begin(|wait| request.of(&app, wait).standing_by().attempt()).await {
+            Ok(begun) => Ok(Ok(begun)),
+            Err(error) => begin.tolerate(error).map(Err),
+        }
+    };
+    let begun = app.stopping.unless_begun(beginning).await?;
     let verdict = Verdict {
         tick_unix_ms: call.tick_unix_ms(),
         next_tick_unix_ms: schedule.next_tick(call.tick_unix_ms()),
@@ -233,17 +256,22 @@ pub(crate) async fn begin_tick(
     };
 
     match begun {
-        TickBegun::Ours { lease, turn, .. } => {
+        Ok(TickBegun::Ours { lease, turn, .. }) => {
             let verdict = Verdict { due: true, attempt: Some(turn.attempt()), ..verdict };
             let lease = Some(hand_over(app, lease, *turn, ttl).await?);
             Ok((StatusCode::CREATED, Json(BeginReply { verdict, lease })))
         }
-        TickBegun::Skipped(skipped) => {
+        Ok(TickBegun::Skipped(skipped)) => {
             let verdict =
                 Verdict { reason: Some(skipped.reason.as_str()), detail: Some(skipped.to_string()), ..verdict };
             Ok((StatusCode::OK, Json(BeginReply { verdict, lease: None })))
         }
-        TickBegun::Busy { contention, .. } => Err(Problem::busy(request.name.as_str(), &contention)),
+        Ok(TickBegun::Busy { contention, .. }) => Err(Problem::busy(request.name.as_str(), &contention)),
+        Err(refusal) => {
+            let detail = Some(refusal);
+            let verdict = Verdict { reason: Some("other_time_zone"), warning: detail.clone(), detail, ..verdict };
+            Ok((StatusCode::OK, Json(BeginReply { verdict, lease: None })))
+        }
     }
 }
 
@@ -316,10 +344,23 @@ async fn end_run(
 
 impl BeginTick {
     fn schedule(&self) -> Result<Schedule, Problem> {
-        let in_zone =
-            |zone, field| Schedule::new(&self.schedule, zone).map_err(|error| Problem::field(field, error.to_string()));
-        let in_utc = in_zone("UTC", "schedule")?;
-        self.time_zone.as_deref().map_or(Ok(in_utc), |zone| in_zone(zone, "time_zone"))
+        let wrong = |field| move |error: Error| Problem::field(field, error.to_string());
+        let in_utc = Schedule::lenient(&self.schedule, "UTC").map_err(wrong("schedule"))?;
+        let schedule = match (&self.time_zone, &self.local_time_zone) {
+            (Some(zone), _) => Schedule::lenient(&self.schedule, zone).map_err(wrong("time_zone"))?,
+            (None, Some(zone)) => Schedule::in_implied_zone(&self.schedule, zone).map_err(wrong("local_time_zone"))?,
+            (None, None) => in_utc,
+        };
+        if self.is_strict() { schedule.unambiguous().map_err(wrong("schedule")) } else { Ok(schedule) }
+    }
+
+    fn is_strict(&self) -> bool {
+        self.strict == Some(true)
+    }
+
+    /// Turns the refusal of a timer that is already running into a warning, since an error would end its program.
+    fn tolerate(&self, error: Error) -> Result<String, Error> {
+        if is_refusal(&error) && !self.is_strict() { Ok(error.to_string()) } else { Err(error) }
     }
 
     fn job(&self, app: &App, name: &LockName, schedule: Schedule) -> Result<Scheduled<Efficiency>, Problem> {

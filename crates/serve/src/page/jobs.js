@@ -2,7 +2,7 @@
 
 /** The most jobs that are drawn. The filter looks at all of them. */
 const MAX_JOBS = 200;
-const PROBLEMS = { failed: "failed", overdue: "overdue", too_long: "runs too long", future_tick: "tick in the future" };
+const PROBLEMS = { failed: "failed", overdue: "overdue", too_long: "runs too long", future_tick: "tick in the future", conflict: "hosts disagree" };
 /** The form of the names that `fencepost cron` generates. */
 const GENERATED_NAME = /^[\w.+-]*-[0-9a-f]{8}$/;
 
@@ -54,10 +54,11 @@ function drawName(job) {
   const period = period_ms === null ? "no schedule" : `once per ${span(period_ms)}`;
   const timing = schedule ? [make("code", "", written(schedule)), " ", written(time_zone ?? "")] : [period];
   const lines = [make("small", "", ...timing)];
-  if (GENERATED_NAME.test(name) && (problems.includes("overdue") || problems.includes("failed"))) {
+  if (GENERATED_NAME.test(name) && problems.includes("overdue")) {
     const cure = ["If so, run ", make("code", "", `fencepost forget-job ${name}`), ", and give the line a ", make("code", "", "--name"), "."];
     lines.push(make("small", "", "Its crontab line may have been edited, which renames the job. ", ...cure));
   }
+  if (job.conflict) lines.push(make("small", "", written(job.conflict)));
   if (origin) {
     const cause = ["It has inherited the pause of ", written(origin), ", since its crontab line looks like an edit of that job's. "];
     const resume = make("code", "", "fencepost resume-job ", written(name));

@@ -65,6 +65,32 @@ fn a_starting_client_learns_whether_to_join_the_latest_tick() {
 }
 
 #[test]
+fn only_a_strict_request_fails_for_an_ambiguous_schedule_or_another_local_zone() {
+    let world = World::new();
+    let quartz = |operation, strict: Option<bool>| {
+        world.post(
+            &format!("/v1/jobs/a/{operation}"),
+            &json!({ "schedule": "0 0 9 ? * 2", "strict": strict }).to_string(),
+        )
+    };
+    assert_eq!(quartz("next", Some(true)).problem()["field"], "schedule");
+    assert_eq!([quartz("next", None).status, quartz("begin", None).status], [200, 201]);
+
+    let ask = |operation, fields| world.post(&format!("/v1/jobs/ci/report/{operation}"), &daily(fields));
+    let problems = || world.get("/v1/jobs/ci/report").json()["problems"].clone();
+    assert_eq!(ask("next", json!({ "local_time_zone": "UTC", "strict": true })).status, 200);
+    let refused = ask("next", json!({ "local_time_zone": "+09:00", "strict": true })).problem();
+    assert_eq!((&refused["type"], problems()), (&json!("/problems/mismatch"), json!(["conflict"])));
+    assert!(ask("next", json!({ "local_time_zone": "+09:00" })).json()["warning"].is_string());
+    assert_eq!(ask("begin", json!({ "local_time_zone": "+09:00" })).json()["reason"], "other_time_zone");
+
+    // An older client always sends `time_zone`, or nothing.
+    assert_eq!(ask("begin", json!({ "time_zone": "+09:00" })).status, 201);
+    assert_eq!(ask("next", json!({ "time_zone": "+09:00", "strict": true })).status, 200);
+    assert_eq!(problems(), json!([]));
+}
+
+#[test]
 fn one_client_runs_the_tick_and_the_others_learn_why_they_do_not() {
     let world = World::new();
     let body = daily(json!({ "client": "web-1" }));

@@ -3,8 +3,9 @@
 //! # Design
 //!
 //! **A job's default name comes from its command alone.** So a job keeps its history when its time changes, and hosts
-//! agree on the name although their variables differ. Lines with the same command are one job with several schedules.
-//! Rejected: the number of the line, which changes with each edit above it.
+//! agree on the name although their variables differ. Lines with the same command are one job with several schedules,
+//! unless their variables differ: then the later line's name also comes from that difference. Rejected: the number of
+//! the line, which changes with each edit above it.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -49,6 +50,8 @@ pub(super) struct Entry {
     pub(super) schedule: Schedule,
     pub(super) launch: Launch,
     pub(super) input: Option<String>,
+    /// The variables that the file sets for it.
+    pub(super) variables: BTreeMap<String, String>,
     pub(super) options: Options,
     /// When this process read the file. The ticks after that are due, also if a run delays the new schedule.
     pub(super) loaded_unix_ms: u64,
@@ -79,6 +82,11 @@ impl Crontab {
             crontab.warnings.push(format!("{name} contains no jobs"));
         }
         Ok(crontab)
+    }
+
+    /// Whether a line of this job lacks a `--name`.
+    pub(super) fn is_unnamed(&self, entry: &Entry) -> bool {
+        self.unnamed.iter().any(|(name, _)| *name == entry.launch.name)
     }
 
     fn parse(bytes: &[u8], defaults: &Options) -> Result<Self, String> {
@@ -250,7 +258,7 @@ impl Reader<'_> {
         })?;
 
         let command = first_word::without_user(command, self.variables.get("PATH").map(String::as_str))?;
-        let default_name = job_name::default_name(command);
+        let default_name = if name.is_some() { job_name::default_name(command) } else { self.name_for(command) };
         if name.is_none() {
             self.crontab.unnamed.push((default_name.clone(), self.line));
         }
@@ -270,10 +278,21 @@ impl Reader<'_> {
             grace: options.grace,
         };
 
-        let entry = Entry { line: self.line, default_name, schedule, launch, input, options, loaded_unix_ms: 0 };
+        let variables = self.variables.clone();
+        let entry =
+            Entry { line: self.line, default_name, schedule, launch, input, variables, options, loaded_unix_ms: 0 };
         entry.check()?;
         self.warn_of_traps(&entry);
         self.insert(entry)
+    }
+
+    /// The name of a line without `--name`. It differs from that of an earlier line with the same command if a variable
+    /// has changed in between.
+    fn name_for(&self, command: &str) -> String {
+        let name = job_name::default_name(command);
+        let Some(first) = self.crontab.entries.get(&name) else { return name };
+        let changed = self.variables.iter().filter(|(variable, value)| first.variables.get(*variable) != Some(value));
+        job_name::name_with_variables(command, changed)
     }
 
     fn warn_of_traps(&mut self, entry: &Entry) {

@@ -18,11 +18,27 @@ pub(super) struct Host<'a> {
     pub(super) compared: watch::Sender<Rc<Crontab>>,
     /// Set when the running jobs must end.
     pub(super) stop: SetOnce<()>,
+    /// Set when the runs that another host would repeat must end. That is no later than `stop`.
+    pub(super) hand_over: SetOnce<()>,
 }
 
 impl<'a> Host<'a> {
     pub(super) fn new(global: &'a Global, launcher: &'a Launcher<'a>) -> Self {
-        Self { global, launcher, locks: SetOnce::new(), compared: watch::Sender::default(), stop: SetOnce::new() }
+        Self {
+            global,
+            launcher,
+            locks: SetOnce::new(),
+            compared: watch::Sender::default(),
+            stop: SetOnce::new(),
+            hand_over: SetOnce::new(),
+        }
+    }
+
+    /// Ends all running jobs.
+    pub(super) fn stop_all(&self) {
+        // Either may be set already.
+        let _ = self.stop.set(());
+        let _ = self.hand_over.set(());
     }
 
     /// Prints a line about a job, unless the user has asked for silence.

@@ -26,7 +26,7 @@ use fencepost::{
 use tokio::sync::watch;
 use tracing::Level;
 
-use super::{crontab::Entry, host::Host, slow_record::SlowRecord, timing};
+use super::{crontab::Entry, host::Host, shutdown, slow_record::SlowRecord, timing};
 use crate::{
     acquiring::grant_info::GrantInfo,
     output::{
@@ -127,7 +127,7 @@ impl Line<'_> {
             () = relay.flush() => {}
             // A reader that hangs must not keep this process from ending.
             () = async {
-                self.host.stop.wait().await;
+                self.host.hand_over.wait().await;
                 clock::sleep(&BootClock, LAST_OUTPUT_WITHIN).await;
             } => {}
         }
@@ -220,6 +220,7 @@ impl Run<'_> {
             biased;
             outcome = &mut running => return outcome,
             _ = self.line.host.stop.wait() => supervisor.stop_command(),
+            () = shutdown::may_end(self.line, supervisor, self.tick_unix_ms) => supervisor.stop_command(),
         }
         let had_the_lease = self.lease.check().is_ok();
         match running.await {
@@ -269,7 +270,7 @@ impl Run<'_> {
         let why = match &outcome.stopped_because {
             None if programs.are_agents() => "its work had finished",
             _ if is_over_limit => "the next tick was due (set or raise --overlap to allow more time)",
-            _ if self.line.host.stop.initialized() => "fencepost was shutting down",
+            _ if self.line.host.hand_over.initialized() => "fencepost was shutting down",
             Some(why) => why,
             None if self.lease.deadline() == self.lease.hold_until() => HELD_TOO_LONG,
             None => NOT_RENEWED,

@@ -63,7 +63,7 @@ async fn run_line(host: &Host<'_>, signals: &Signals, entry: Rc<Entry>, fenced: 
         ending = &mut running => return Ok(ending),
         signal = signals.next_end() => signal,
     };
-    let _ = host.stop.set(()); // nothing else sets it
+    host.stop_all();
     running.await;
     Err(Ending::interrupted(signal))
 }

@@ -129,9 +129,10 @@ impl<'a> Report<'a> {
                 Ok(edits) => {
                     for (old, new) in edits {
                         let message = format!(
-                            "{new} replaces {old}, whose ticks are no longer due, and `fencepost jobs {old}` shows the \
-                             earlier runs. If {old} belongs to another crontab at this path, give each crontab its own \
-                             --namespace"
+                            "{new} replaces {old}, and `fencepost jobs {old}` shows the earlier runs. Hosts with the \
+                             old file keep running {old}, so a tick can run twice until all have this one; a line \
+                             with a --name avoids that. If {old} belongs to another crontab at this path, give each \
+                             crontab its own --namespace"
                         );
                         self.log(Level::INFO, &message);
                     }

@@ -36,6 +36,18 @@ fn the_alarm_about_a_generated_name_says_that_its_line_may_have_been_edited() {
 }
 
 #[test]
+fn a_line_that_a_host_still_has_is_not_blamed_on_an_edit() {
+    let world = World::new();
+    write(&world, "* * * * * * false\n");
+    let host = Host::start(&world, &[]);
+    host.await_log("failed after");
+    for arguments in [&["jobs", "--check"][..], &["jobs", "--check", "--max-age=1h"], &["jobs"]] {
+        let shown = world.finish(arguments).stdout;
+        assert!(shown.contains("false-") && !shown.contains("edited") && !shown.contains("forget-job"), "{shown}");
+    }
+}
+
+#[test]
 fn a_run_by_hand_is_listed_as_manual_and_is_no_first_attempt_after_a_failure() {
     let world = World::new();
     write(&world, &begun(&world, "a", "echo $FENCEPOST_ATTEMPT"));

@@ -52,6 +52,7 @@ fn a_rollout_of_an_edit_retires_the_old_job_and_keeps_its_runs() {
     let before = successes();
     eventually(|| successes() > before + 1);
     old_host.stop();
+    assert!(new_host.log().contains(&format!("keep running {old}, so a tick can run twice")), "{}", new_host.log());
 
     eventually(|| !is_listed(&world, &old));
     world.finish(&["jobs", "--check", &old]).with_code(0);

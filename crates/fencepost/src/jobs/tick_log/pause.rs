@@ -2,16 +2,16 @@
 //!
 //! # Design
 //!
-//! **A pause is the eighth entry, with the end of the pause as its tick.** A host skips the ticks before that entry
-//! anyway, since a full log may have dropped them. Rejected: holding the job's lock, which must wait for a running job,
-//! ends with its process on some stores, and starts the missed tick at its end.
+//! **A pause is the eighth entry, with the end of the pause as its tick.** An older host skips the ticks before that
+//! entry anyway, since a full log may have dropped them. Rejected: holding the job's lock, which must wait for a
+//! running job, ends with its process on some stores, and starts the missed tick at its end.
 
 use std::iter::repeat_n;
 
 use fencepost_core::claim::Claimant;
 use serde::{Deserialize, Serialize};
 
-use super::{Entry, KEPT_TICKS, TickLog};
+use super::{Dropped, Entry, KEPT_TICKS, TickLog};
 use crate::grant_id::GrantId;
 
 /// The attempt of an entry that is a pause. Runs count from 1.
@@ -43,6 +43,8 @@ pub struct Pause {
 #[derive(Serialize, Deserialize)]
 pub(super) struct Stored {
     ticks: Vec<Entry>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    dropped: Option<Dropped>,
 }
 
 impl TickLog {
@@ -76,6 +78,7 @@ impl TickLog {
             by: Claimant { labels, ..pause.by.clone() },
             grant: GrantId::of_process(&pause.by),
             end: None,
+            serial: 0,
         });
     }
 
@@ -95,17 +98,17 @@ fn between_ticks(unix_ms: u64) -> u64 {
 impl From<Stored> for TickLog {
     fn from(stored: Stored) -> Self {
         let (mut pauses, ticks): (Vec<_>, _) = stored.ticks.into_iter().partition(|entry| entry.attempt == NO_ATTEMPT);
-        Self { ticks, pause: pauses.pop() }
+        Self { ticks, pause: pauses.pop(), dropped: stored.dropped }
     }
 }
 
 impl From<TickLog> for Stored {
-    fn from(TickLog { mut ticks, pause }: TickLog) -> Self {
+    fn from(TickLog { mut ticks, pause, dropped }: TickLog) -> Self {
         if let Some(pause) = pause {
             // Copies fill a short log up to the eighth place.
             let place = ticks.len().min(KEPT_TICKS - 1);
             ticks.splice(place..place, repeat_n(pause, KEPT_TICKS - place));
         }
-        Self { ticks }
+        Self { ticks, dropped }
     }
 }

@@ -241,7 +241,9 @@ public final class Fencepost implements AutoCloseable {
      * first, and you can join several expressions with semicolons. If the job is closed during a run, that run counts
      * as failed, unless you set {@link Options#succeedAfterStop}.
      *
-     * @throws InvalidRequestException if the service refuses the schedule
+     * @throws InvalidRequestException if the schedule is wrong, or if Spring or Quartz would read it differently
+     * @throws FencepostException with the code {@code mismatch} if you set no {@link Options#timeZone}, and the job has
+     *     a zone with other ticks than that of the JVM
      */
     public Job schedule(String name, String cron, Task<? super Run> task) {
         return schedule(name, cron, Options.waitForever(), task);
@@ -253,7 +255,9 @@ public final class Fencepost implements AutoCloseable {
      */
     public Job schedule(String name, String cron, Options options, Task<? super Run> task) {
         options.refuseManualCheck("schedule");
-        Options zoned = options.toFields().has("time_zone") ? options : options.timeZone(ZoneId.systemDefault());
+        Options zoned = options.toFields().has("time_zone")
+                ? options
+                : options.with("local_time_zone", Options.nameOf(ZoneId.systemDefault()));
         Options terms = zoned.with("schedule", new JsonPrimitive(cron));
         Endpoint endpoint = new Endpoint(transport, "jobs", name);
         Function<Reply, Run> leaseOf =

@@ -139,16 +139,20 @@ public final class Options {
 
     /**
      * Sets the time zone of a schedule, as a region or a fixed offset. The default is that of the JVM, so set it unless
-     * all your hosts are in the same zone.
+     * all your hosts are in the same zone. Without it, a host refuses a job whose zone gives other ticks.
      */
     public Options timeZone(ZoneId zone) {
+        return with("time_zone", nameOf(zone));
+    }
+
+    static JsonPrimitive nameOf(ZoneId zone) {
         ZoneId normalized = zone.normalized();
         if (normalized.equals(ZoneOffset.UTC)) {
-            return with("time_zone", new JsonPrimitive("UTC")); // its id can be Z
+            return new JsonPrimitive("UTC"); // its id can be Z
         }
         // An id such as GMT+08:00 means the opposite in POSIX, so the service takes only +08:00.
         boolean isRegion = ZoneId.getAvailableZoneIds().contains(zone.getId());
-        return with("time_zone", new JsonPrimitive((isRegion ? zone : normalized).getId()));
+        return new JsonPrimitive((isRegion ? zone : normalized).getId());
     }
 
     /** Sets how often a scheduled run is attempted if it fails, counted across all hosts. The default is 1. */

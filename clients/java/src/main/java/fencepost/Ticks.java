@@ -28,6 +28,8 @@ final class Ticks implements Job.Rounds<Run> {
     /** Null before this host's first run. */
     private Stopwatch sinceRun;
     private LastRun lastRun = LastRun.NONE;
+    /** Until the service has accepted the job, it refuses what it would later only warn of. */
+    private boolean isAccepted;
 
     Ticks(Acquisition<Run> acquisition, Options options, Task<? super Run> task) {
         this.acquisition = acquisition;
@@ -39,7 +41,9 @@ final class Ticks implements Job.Rounds<Run> {
     Reply askForNext() throws InterruptedException {
         Endpoint job = acquisition.endpoint();
         JsonObject fields = options.toFields();
+        fields.addProperty("strict", !isAccepted);
         Reply reply = job.failOver(() -> job.post("next", fields, Transport.TIMEOUT_MS));
+        isAccepted = true;
         warnOnce("next", reply.body().get("warning"));
         return reply;
     }

@@ -52,6 +52,17 @@ fn the_jobs_depend_on_no_order_of_lines_and_no_editor() {
 }
 
 #[test]
+fn one_command_under_two_values_of_a_variable_is_two_jobs_and_the_first_keeps_its_name() {
+    let names = |text: &str| Vec::from_iter(parse(text).unwrap().unnamed.into_iter().map(|(name, _)| name));
+    let text = "TASK=a\n@daily echo $TASK\nTASK=b\n@daily echo $TASK\n@hourly echo $TASK\nTASK=a\n@hourly echo $TASK";
+    let [first, second, third, fourth] = names(text).try_into().unwrap();
+    assert_eq!(first, job_name::default_name("echo $TASK"));
+    assert!(first != second && second == third && first == fourth && second.starts_with("echo-"));
+    assert_eq!(names(&format!("PATH=/opt/r42\n{text}")), names(text));
+    assert_eq!(parse(text).unwrap().entries[&second].variables["TASK"], "b");
+}
+
+#[test]
 fn a_job_that_is_commented_out_takes_its_options_with_it() {
     for off in
         ["# * * * * * a", "#0 3 L jan mon a", "## @Daily a", "# off for now: */5 * * * * a", "# why\n#0 25 * * a"]
@@ -101,7 +112,9 @@ fn an_error_names_the_line_and_the_cure_and_no_secret() {
         ("@daily a\n# fencepost: --name a\n", "line 2: no job follows"),
         ("# fencepost: --max-hold 5s\n@daily a", "--retry-pause 10s must be shorter"),
         ("# fencepost: --grace 20s\n@daily a", "at most half of --ttl"),
-        ("DB=a\n@daily dump\nDB=b\n@daily dump", "line 4: line 2 already defines the job \"dump-"),
+        ("@daily dump\n# fencepost: --ttl 1m\n@hourly dump", "line 3: line 1 already defines the job \"dump-"),
+        ("# fencepost: --name a\n@daily dump\nDB=b\n# fencepost: --name a\n@daily dump", "already defines"),
+        ("# fencepost: --seconds\n0 0 9 1-7 * MON a", "write \"0 0 9 1-7 * +MON\" for both"),
         ("@\0d\0a\0", "not text in UTF-8"),
         (&long, "the limit of 30 KiB"),
     ] {
@@ -119,7 +132,7 @@ fn what_may_surprise_gets_a_warning() {
         ("PATH=$PATH:/opt", "$PATH is not replaced"),
         ("@daily date +%F", r"write \%"),
         ("TZ=Pacific/Nauru\n@daily a", "set CRON_TZ"),
-        ("# fencepost: --seconds\n0 0 9 1-7 * MON a", "in Spring both must"),
+        ("*/90 * * * * a", "the step 90 is larger"),
     ] {
         assert!(parse(text).unwrap().warnings.concat().contains(message), "{text}");
     }

@@ -1,3 +1,4 @@
+pub(crate) mod keys_only;
 mod relays;
 
 use std::{

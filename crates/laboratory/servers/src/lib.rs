@@ -47,7 +47,7 @@ pub use client_log::ClientLog;
 pub use cluster::ClusterSet;
 pub use denokv::DenoKvServer;
 pub use description::{Description, StoreServer};
-pub use etcd::EtcdCluster;
+pub use etcd::{EtcdCluster, keys_only::LeaselessKeys};
 pub use gateway::{Gateway, Treatment};
 pub use kubernetes::KubernetesServer;
 pub use lan::{Host, Lan, Place, Side};

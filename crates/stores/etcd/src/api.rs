@@ -82,6 +82,8 @@ impl RangeRequest {
         self
     }
 
+    /// Leaves out the values. From etcd 3.7 on, the leases are missing too, so never use this for a key whose lease you
+    /// compare (<https://github.com/etcd-io/etcd/pull/21791>).
     pub(crate) fn keys_only(mut self) -> Self {
         self.keys_only = true;
         self

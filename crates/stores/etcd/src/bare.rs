@@ -77,7 +77,7 @@ impl BareEtcd {
         let mut events = watch.await.map_err(failed)?.message;
         Ok(async move || {
             events.next().await.ok().flatten().ok_or_else(|| failed(failure::unexpected_reply()))?;
-            let read = self.connection.range(exactly(key).keys_only());
+            let read = self.connection.range(exactly(key));
             tokio::try_join!(read, self.connection.keep_alive(self.lease)).map(drop).map_err(failed)
         })
     }

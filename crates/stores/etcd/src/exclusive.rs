@@ -17,13 +17,13 @@ use fencepost_core::{
 };
 
 use crate::{
-    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put},
+    api::{Compare, KeyValue, TxnRequest, below, exactly, none_below, put, revision_of, txn},
     attempt::{Answered, Outcome, busy, contention, mismatch, refuse, refuse_behind_permits, refuse_placed, send},
     client::Client,
     failure::{self, Failure},
     long_queue,
     place::{ClaimKey, ClaimState, HeldKey, Place, WaitsFor},
-    queue::{first, keys_by_age},
+    queue::first,
     record::Record,
 };
 
@@ -115,11 +115,7 @@ async fn take_place_if(
         // A new key is the youngest, and the next youngest is the one before it. For a repeat, this need not be so, and
         // the client looks again. The server reads the whole queue for each range, so there is no third range to ask
         // whether the queue is empty.
-        success: vec![
-            put(key, &record, lease),
-            below(&prefix).youngest(2).keys_only().op(),
-            below(&prefix).oldest(1).op(),
-        ],
+        success: vec![put(key, &record, lease), below(&prefix).youngest(2).op(), below(&prefix).oldest(1).op()],
         failure: vec![exactly(key).keys_only().op(), below(&prefix).oldest(1).op()],
     });
 
@@ -188,7 +184,7 @@ pub(crate) async fn read_state(client: &Client, claim: &Claim, place: Option<&Pl
         below(&prefix).before(created).youngest(1)
     };
 
-    let (revision, mut reads) = client.connection.firsts([exactly(&key).keys_only(), before.keys_only()]).await?;
+    let (revision, mut reads) = client.connection.firsts([exactly(&key), before.keys_only()]).await?;
     let own = reads.next().flatten();
     let before = reads.next().flatten();
     // The client of the claim ahead may have used its key again. That is another claim, behind ours.
@@ -207,16 +203,24 @@ pub(crate) async fn read_state(client: &Client, claim: &Claim, place: Option<&Pl
 }
 
 async fn look_at_queue(client: &Client, name: &LockName, key: &[u8]) -> Result<ClaimState, Failure> {
-    let (revision, claims) = keys_by_age(client, name).await?;
+    let prefix = client.keys.lock(name);
+    // The listing may lack the leases, so the same transaction also reads the claim's own key in full.
+    let reads = vec![below(&prefix).oldest_first().keys_only().op(), exactly(key).op()];
+    let answer = client.connection.txn(txn(reads)).await?.message;
+    let revision = revision_of(&answer.header);
+    let mut reads = answer.ranges();
+    let (Some(all), Some(own)) = (reads.next(), reads.next()) else { return Err(failure::unexpected_reply()) };
+
     let mut before = None;
-    for kv in claims {
+    for kv in all.kvs.into_iter().filter(|kv| client.keys.is_claim(&prefix, &kv.key)) {
         let created = kv.create_revision;
         let is_ours = kv.key == key;
         match before {
             None => {
                 client.claims.set_queue_start(name, created);
                 if is_ours {
-                    return Ok(ClaimState::Holds(HeldKey::new(kv, revision)));
+                    let in_full = own.kvs.into_iter().next().ok_or_else(failure::unexpected_reply)?;
+                    return Ok(ClaimState::Holds(HeldKey::new(in_full, revision)));
                 }
             }
             Some(before) if is_ours => return Ok(waits(created, before, revision)),

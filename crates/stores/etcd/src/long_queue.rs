@@ -84,7 +84,8 @@ pub(crate) async fn read_state(
     known: &Known,
 ) -> Result<ClaimState, Failure> {
     let before = known.before(&own);
-    let reads = std::iter::once(&own).chain(&before.claims).map(|claim| exactly(&claim.key).keys_only());
+    let ahead = before.claims.iter().map(|claim| exactly(&claim.key).keys_only());
+    let reads = std::iter::once(exactly(&own.key)).chain(ahead);
     let (revision, mut reads) = client.connection.firsts(reads.collect::<Vec<_>>()).await?;
     let Some(own_key) = reads.next().flatten().filter(|kv| own.is(kv)) else { return Ok(ClaimState::Gone) };
 

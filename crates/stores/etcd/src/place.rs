@@ -23,6 +23,7 @@ pub(crate) enum ClaimState {
 /// The key of a claim that holds its lock.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct HeldKey {
+    /// The key with its lease, which a `keys_only` read may lack.
     pub(crate) own: KeyValue,
     /// The revision at which the client saw that the claim holds the lock.
     pub(crate) revision: i64,

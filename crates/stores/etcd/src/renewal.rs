@@ -113,7 +113,7 @@ async fn renew_for_another_client(client: &Client, claim: &Claim) -> Result<Rene
 async fn read_keys(client: &Client, claims: &[Arc<Claim>]) -> Result<Vec<Option<Vec<KeyValue>>>, Failure> {
     // Claims that this client does not hold have no keys here.
     let held: Vec<_> = claims.iter().map(|claim| client.claims.held_keys(claim.owner())).collect();
-    let reads = held.iter().flatten().flat_map(|(keys, _)| keys).map(|key| exactly(key).keys_only());
+    let reads = held.iter().flatten().flat_map(|(keys, _)| keys).map(|key| exactly(key));
     let (revision, mut read) = client.connection.firsts(reads).await?;
     let mut answers = Vec::with_capacity(claims.len());
 

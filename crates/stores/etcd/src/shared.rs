@@ -43,7 +43,7 @@ pub(crate) async fn take(client: &Arc<Client>, claim: &Claim, patience: Patience
     let record = Record::new(claim, &*client.clock).to_json();
     let answered = send(client, claim, |key, lease| TxnRequest {
         compare: vec![none_in(&writers), none_below(&keys.permits(name))],
-        success: vec![put(key, &record, lease), exactly(key).keys_only().op()],
+        success: vec![put(key, &record, lease), exactly(key).op()],
         failure: vec![exactly(key).keys_only().op(), writers.clone().youngest(1).op(), below(&prefix).oldest(1).op()],
     });
     let mut answered = answered.await?;
@@ -95,7 +95,7 @@ async fn take_place_if(
         compare: conditions.to_vec(),
         success: vec![
             put(key, &record, lease),
-            exactly(key).keys_only().op(),
+            exactly(key).op(),
             keys.writers(name).youngest(1).op(),
             below(&prefix).oldest(1).op(),
             below(&keys.permits(name)).oldest(1).op(),
@@ -144,7 +144,7 @@ pub(crate) async fn read_state(client: &Client, claim: &Claim, place: Option<&Pl
         }
     };
 
-    let reads = [exactly(&key).keys_only(), client.keys.writers(name).before(created).youngest(1)];
+    let reads = [exactly(&key), client.keys.writers(name).before(created).youngest(1)];
     let (revision, mut reads) = client.connection.firsts(reads).await?;
     let own = reads.next().flatten().filter(|own| own.create_revision == created);
     let Some(own) = own else { return Ok(ClaimState::Gone) };

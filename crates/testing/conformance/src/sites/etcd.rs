@@ -1,5 +1,7 @@
+use std::net::SocketAddr;
+
 use fencepost_core::name::LockName;
-use fencepost_servers::{EtcdCluster, Shared, set_up};
+use fencepost_servers::{EtcdCluster, LeaselessKeys, Shared, set_up};
 
 use super::{Tenancy, hosted::Hosted};
 use crate::site::{DoesNotApply, Tampering, Verdict};
@@ -9,18 +11,34 @@ use crate::site::{DoesNotApply, Tampering, Verdict};
 pub struct EtcdSite {
     /// The cluster.
     pub cluster: Tenancy<EtcdCluster>,
+    /// The relays through which clients connect, if the cluster stands in for etcd 3.7.
+    leaseless: Option<Leaseless>,
+}
+
+#[derive(Debug)]
+struct Leaseless {
+    before_cluster: LeaselessKeys,
+    before_network: LeaselessKeys,
 }
 
 /// A fresh namespace on a server.
 pub async fn etcd() -> EtcdSite {
     static SHARED: Shared<EtcdCluster> = Shared::new();
-    EtcdSite { cluster: Tenancy::of(&set_up::ETCD, &SHARED, |_| {}).await }
+    EtcdSite { cluster: Tenancy::of(&set_up::ETCD, &SHARED, |_| {}).await, leaseless: None }
+}
+
+/// Like [`etcd`], but the server answers reads as etcd 3.7 does, of which there is no package yet.
+pub(super) async fn etcd_3_7() -> EtcdSite {
+    let EtcdSite { cluster, .. } = etcd().await;
+    let [before_cluster, before_network] =
+        [cluster.address(0), cluster.relay.address].map(|server| LeaselessKeys::before(server).expect("a free port"));
+    EtcdSite { cluster, leaseless: Some(Leaseless { before_cluster, before_network }) }
 }
 
 /// A fresh cluster of three members that can be cut off from each other.
 pub async fn etcd_trio() -> EtcdSite {
     let cluster = tokio::task::spawn_blocking(|| set_up::ETCD_CLUSTER.start_as(&[])).await.expect("it starts");
-    EtcdSite { cluster: Tenancy::alone(&set_up::ETCD_CLUSTER, cluster).await }
+    EtcdSite { cluster: Tenancy::alone(&set_up::ETCD_CLUSTER, cluster).await, leaseless: None }
 }
 
 impl EtcdSite {
@@ -41,6 +59,18 @@ impl Hosted for EtcdSite {
 
     fn tenancy(&self) -> &Tenancy<EtcdCluster> {
         &self.cluster
+    }
+
+    fn usual_url(&self) -> String {
+        let url = self.cluster.direct_url();
+        let Some(relays) = &self.leaseless else { return url };
+        redirected(&url, self.cluster.address(0), &relays.before_cluster)
+    }
+
+    fn url_through_relay(&self) -> String {
+        let url = self.cluster.relayed_url();
+        let Some(relays) = &self.leaseless else { return url };
+        redirected(&url, self.cluster.relay.address, &relays.before_network)
     }
 
     async fn change(&self, how: Tampering<'_>) -> Verdict {
@@ -90,4 +120,9 @@ impl Hosted for EtcdSite {
         }
         self.cluster.url_of_stranger()
     }
+}
+
+fn redirected(url: &str, from: SocketAddr, to: &LeaselessKeys) -> String {
+    let (before, after) = url.split_once(&from.to_string()).expect("the URL has this address");
+    format!("{before}{}{after}", to.address)
 }

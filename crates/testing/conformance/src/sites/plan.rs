@@ -10,6 +10,7 @@ use fencepost_servers::{
 
 use self::Run::*;
 use super::{
+    etcd::etcd_3_7,
     exemptions,
     memory::judge_in_virtual_time,
     redis::{redlock_fenced, sentinel_fenced},
@@ -76,6 +77,9 @@ pub fn run_suite() -> ExitCode {
 
     plan.add("etcd", &set_up::ETCD, sites::etcd, quick_or(store_rules));
     plan.add_forced("etcd", &set_up::ETCD, sites::etcd, BOTH_PATHS, Full);
+    let keys = |rule: &Declared| only(ETCD_3_7)(rule).or((rule.subject == Subject::Store).then_some(Extended));
+    plan.add("etcd_3_7", &set_up::ETCD, etcd_3_7, keys);
+    plan.add_forced("etcd_3_7", &set_up::ETCD, etcd_3_7, &[ClaimPath::General], Extended);
     plan.add("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, quick_or(store_rules));
     plan.add_forced("zookeeper", &set_up::ZOOKEEPER, sites::zookeeper, &[ClaimPath::Fast], Full);
 
@@ -273,6 +277,18 @@ const SESSIONS: &[&str] = &[
     "w3_first_come_first_served",
     "f2_the_fence_comes_with_the_grant",
     "a_writer_becomes_a_reader_without_a_gap",
+];
+
+/// etcd 3.7: a rule for each way in which a client reads its own key.
+const ETCD_3_7: &[&str] = &[
+    "t1_a_renewal_by_hand_moves_the_deadline",
+    "o1_claims_at_the_same_moment_get_only_what_is_free",
+    "o2_a_repeated_claim_answers_as_the_first",
+    "w2_a_crowd_is_served",
+    "w3_first_come_first_served",
+    "readers_hold_together_and_a_writer_alone",
+    "readers_and_writers_go_as_in_the_model",
+    "permits_go_as_in_the_model",
 ];
 
 /// Redis with `fence=clock`: the rules in which the script for a claim differs.

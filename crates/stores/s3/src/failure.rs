@@ -62,7 +62,7 @@ impl Failure {
         status == 401 || (status < 500 && signs.iter().any(|sign| code.contains(sign)))
     }
 
-    fn reply(&self) -> (u16, &str) {
+    pub(crate) fn reply(&self) -> (u16, &str) {
         match self {
             Self::Refused { status, code, .. } => (*status, code),
             Self::Other(_) => (0, ""),
@@ -85,6 +85,11 @@ impl Failure {
             ((_, "ContainerNotFound"), _) => misconfigured(&format!("has no container `{bucket}`"))
                 .advise(format!("create it: az storage container create --name {bucket}")),
             ((_, "RequestTimeTooSkewed"), _) => misconfigured("refused the time").advise("correct this host's clock"),
+            // Azure sends this code if its network rules block the client, and Azurite also for a wrong key.
+            ((_, "AuthorizationFailure"), _) => denied("blocked this host, or refused the credentials").advise(
+                "check that the storage account's firewall or a private endpoint admits this host, and then check the \
+                 credentials",
+            ),
             _ if self.is_bad_login() => denied("refused the credentials").advise("correct or renew them"),
             ((400 | 403, code), _)
                 if code.starts_with("KMS.") || matches!(self, Self::Refused { names_kms: true, .. }) =>

@@ -50,8 +50,16 @@ pub(crate) enum Peer {
 impl Transport {
     pub(crate) async fn send(&self, request: HttpRequest) -> Result<HttpResponse, Failure> {
         let is_safe = request.method() == Method::GET || matches!(self.peer, Peer::Identity);
+        // Only the metadata service of Azure gets this header. From that of AWS, a 404 means that there is no role.
+        let asks_azure = request.headers().contains_key("metadata");
+        let is_token_delayed = |failure: &Failure| match (&self.peer, failure.reply()) {
+            (Peer::Identity, (404 | 410, _)) => asks_azure,
+            (Peer::Identity, (400, code)) => code == "IDPCommunicationError",
+            _ => false,
+        };
         let is_passing = |reply: &Result<HttpResponse, Failure>| match reply {
             Ok(_) => false,
+            Err(failure) if is_token_delayed(failure) => true,
             Err(Failure::Refused { status, .. }) => is_turned_away(*status) || is_safe && is_server_error(*status),
             // Servers close idle connections without notice.
             Err(Failure::Other(error)) => is_safe && error.applied() != Applied::No,
@@ -59,6 +67,7 @@ impl Transport {
         let reply = repeat(|| self.send_once(request.clone()), is_passing).await;
         reply.map_err(|failure| match self.peer {
             Peer::Storage { .. } => failure,
+            Peer::Identity if is_token_delayed(&failure) => token_delayed(&failure).into(),
             Peer::Identity => no_identity(&failure).into(),
         })
     }
@@ -100,6 +109,14 @@ impl Transport {
 pub(crate) fn too_large() -> Error {
     let message = format!("the object is larger than the limit of {} MiB", MAX_OBJECT >> 20);
     Error::new(ErrorKind::InvalidInput, Operation::Open, message).not_applied()
+}
+
+/// STS could not reach the identity provider, or Azure has no token ready yet. The SDKs of both clouds retry that.
+fn token_delayed(failure: &Failure) -> Error {
+    let message = format!("the identity service cannot issue credentials at the moment ({failure})");
+    Error::new(ErrorKind::Unavailable, Operation::Open, message)
+        .not_applied()
+        .advise("try again; if this persists, check the identity of this instance and its provider")
 }
 
 fn no_identity(failure: &Failure) -> Error {

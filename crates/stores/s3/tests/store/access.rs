@@ -134,6 +134,14 @@ async fn writes_have_a_checksum_and_ask_for_encryption_on_request() {
 }
 
 #[tokio::test]
+#[ignore = "needs Azurite"]
+async fn c4_a_firewall_of_azure_is_named() {
+    let (proxy, url) = Proxy::before(&azurite()).await;
+    proxy.plan(|_| Some(Fault::Refuse(403, "AuthorizationFailure")));
+    assert_fails(open(&url, "n").await, ErrorKind::PermissionDenied, "firewall");
+}
+
+#[tokio::test]
 #[ignore = "needs MinIO"]
 async fn a_lease_outlives_its_session_token() {
     let server = minio();

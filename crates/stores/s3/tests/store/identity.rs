@@ -200,3 +200,45 @@ fn a_managed_identity_signs_the_requests_to_azure() {
         assert_eq!(seen.lock().take().unwrap(), "Bearer abc");
     });
 }
+
+/// Serves as an identity service that fails every request with this reply. Returns the number of its requests.
+async fn failing_agent(status: StatusCode, body: &'static str) -> Arc<Mutex<u32>> {
+    let requests = Arc::new(Mutex::new(0));
+    let counter = requests.clone();
+    let agent = Router::new().fallback(move || async move {
+        *counter.lock() += 1;
+        (status, body)
+    });
+    tokio::spawn(axum::serve(tokio::net::TcpListener::bind(AGENT).await.unwrap(), agent).into_future());
+    requests
+}
+
+#[test]
+#[ignore = "needs user namespaces, ip"]
+fn an_azure_token_that_is_not_ready_is_an_outage() {
+    isolated("an_azure_token_that_is_not_ready_is_an_outage", &[], async {
+        let requests = failing_agent(StatusCode::NOT_FOUND, "").await;
+        let url =
+            format!("az://b?account=a&endpoint=http://{AGENT}&metadata_endpoint=http://{AGENT}&identity=instance");
+        assert_fails(open(&url, "n").await, ErrorKind::Unavailable, "try again");
+        assert!(*requests.lock() >= 3, "the request is repeated");
+    });
+}
+
+#[test]
+#[ignore = "needs user namespaces, ip"]
+fn an_unreachable_identity_provider_is_an_outage() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, "pod").unwrap();
+    let variables = [
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", file.path().to_str().unwrap()),
+        ("AWS_ROLE_ARN", "role"),
+        ("AWS_ENDPOINT_URL_STS", &format!("http://{AGENT}")),
+    ];
+    isolated("an_unreachable_identity_provider_is_an_outage", &variables, async {
+        let requests = failing_agent(StatusCode::BAD_REQUEST, "<Code>IDPCommunicationError</Code>").await;
+        let url = format!("s3://bucket?endpoint=http://{AGENT}&metadata_endpoint=http://{AGENT}&identity=instance");
+        assert_fails(open(&url, "n").await, ErrorKind::Unavailable, "try again");
+        assert!(*requests.lock() >= 3, "the request is repeated");
+    });
+}

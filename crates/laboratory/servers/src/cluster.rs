@@ -143,16 +143,14 @@ impl ClusterSet {
         ok(from, &["CLUSTER", "SETSLOT", &number, "MIGRATING", &id(to)]);
     }
 
-    /// Moves the keys that a slot has now.
+    /// Moves all keys of a slot, one by one.
     pub fn move_keys(&self, slot: u16, to: &RedisServer) {
         let from = self.master_of(slot);
         let port = to.address().port().to_string();
-        let Reply::List(keys) = from.command(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), "1000"]) else {
-            panic!("a list of keys")
-        };
-        for key in keys {
-            let Reply::Text(key) = key else { panic!("a key: {key:?}") };
-            ok(from, &["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"]);
+        let next_key = || from.cli(&["CLUSTER", "GETKEYSINSLOT", &slot.to_string(), "1"]);
+        for key in std::iter::repeat_with(next_key).take_while(|key| !key.is_empty()) {
+            let reply = from.cli(&["MIGRATE", "127.0.0.1", &port, &key, "0", "5000"]);
+            assert!(reply == "OK" || reply == "NOKEY", "{reply}"); // a client may have deleted the key meanwhile
         }
     }
 
@@ -163,6 +161,15 @@ impl ClusterSet {
         let id = id(to);
         ok(to, &["CLUSTER", "SETSLOT", &number, "NODE", &id]);
         ok(from, &["CLUSTER", "SETSLOT", &number, "NODE", &id]);
+    }
+
+    /// Waits until every node knows that `master` has this slot.
+    pub fn await_agreement(&self, slot: u16, master: &RedisServer) {
+        let id = id(master);
+        let agrees = |node: &RedisServer| {
+            node.text_reply(&["CLUSTER", "NODES"]).lines().any(|line| line.starts_with(&id) && lists_slot(line, slot))
+        };
+        wait_until("every node knows the slot's master", || self.nodes.iter().all(agrees));
     }
 
     /// Waits until every node sees the cluster whole and every replica has its master's data.
@@ -211,8 +218,13 @@ fn bus_port(node: &RedisServer) -> u16 {
 }
 
 fn has_slot(node: &RedisServer, slot: u16) -> bool {
+    lists_slot(&myself(node), slot)
+}
+
+/// Whether a line of `CLUSTER NODES` has this slot.
+fn lists_slot(line: &str, slot: u16) -> bool {
     // The ranges follow eight other fields. Slots that are moving are in brackets.
-    myself(node).split(' ').skip(8).any(|range| {
+    line.split(' ').skip(8).any(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&slot))
     })

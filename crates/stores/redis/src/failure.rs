@@ -224,6 +224,12 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
         _ if text.starts_with("unknown command") || text.starts_with("unsupported command") => {
             lacks_command().because(Cause::UnknownCommand)
         }
+        // A key of a moving slot can expire just as a script begins.
+        _ if text.contains("non local key") => Failure::new(
+            ErrorKind::Unavailable,
+            Applied::Unknown,
+            "the cluster is moving the lock's slot to another node",
+        ),
         _ if text.contains("command called from") => lacks_command(),
         _ if text.contains("script") => {
             let message = format!("a script failed in Redis: {}", server_words("", text));

@@ -10,6 +10,10 @@
 //! `confirm.lua`. Lua makes a script's functions again in each call, so the short cuts come before most of them. A test
 //! compares what they store with what the general text stores. Rejected: short cuts that call those functions, which
 //! cost a quarter more.
+//!
+//! **In a cluster, a script that can hand a lock over waits until its slot has moved** (`moving_slot.lua`). Rejected:
+//! scripts that never touch a key which they have deleted, since a writer's string cannot become the readers' hash
+//! without that. The other scripts delete a key only as their last access to it.
 
 use std::sync::LazyLock;
 
@@ -28,13 +32,27 @@ const TAGGED: [&str; 2] = [
 pub(crate) struct Script {
     text: String,
     hash: String,
+    /// The variant for a cluster, if the script must not run while its slot moves.
+    guarded: Option<Box<Script>>,
 }
 
 impl Script {
     /// `before` runs outside the wrapper, and must return the tag itself.
     fn new(before: &str, body: &str) -> Self {
-        let text = [before, &TAGGED.join(body)].concat();
-        Self { hash: sha1_smol::Sha1::from(&text).hexdigest(), text }
+        let after = |first: &str| {
+            let text = [before, &TAGGED.join(&[first, body].concat())].concat();
+            Self { hash: sha1_smol::Sha1::from(&text).hexdigest(), text, guarded: None }
+        };
+        if !body.contains("moving_slot") {
+            return after("");
+        }
+        let guarded = after(include_str!("scripts/moving_slot.lua"));
+        Self { guarded: Some(Box::new(guarded)), ..after("local moving_slot = nil\n") }
+    }
+
+    /// The script as a node of a cluster must run it.
+    pub(crate) fn for_cluster(&self) -> &Self {
+        self.guarded.as_deref().unwrap_or(self)
     }
 
     /// The call by hash. In a pipeline, the other commands still run if this one gets `NOSCRIPT`.

@@ -6,6 +6,7 @@ use fencepost_servers::{
     ClusterSet, RedisServer,
     set_up::{self, Node},
 };
+use fencepost_workload::{LOCKS, SEMAPHORE};
 
 use super::{
     data::{Snapshot, restart},
@@ -36,6 +37,17 @@ impl Cluster {
     fn slot(&self) -> u16 {
         self.set.slot_of(LOCK)
     }
+
+    /// The next master after that of the storm's first lock, and those slots of the storm's locks that it lacks. The
+    /// answer stays the same until the move ends.
+    fn next_move(&self) -> (&RedisServer, Vec<u16>) {
+        let slots: Vec<_> = LOCKS.into_iter().chain([SEMAPHORE]).map(|name| self.set.slot_of(name)).collect();
+        let masters: Vec<_> = self.set.masters().collect();
+        let has = |master: &RedisServer, slot| self.set.master_of(slot).address() == master.address();
+        let present = masters.iter().position(|master| has(master, slots[0])).unwrap_or_default();
+        let to = masters[(present + 1) % masters.len()];
+        (to, slots.into_iter().filter(|slot| !has(to, *slot)).collect())
+    }
 }
 
 impl Deployment for Cluster {
@@ -63,6 +75,20 @@ impl Deployment for Cluster {
             // The master is back before the other nodes notice its absence.
             ServerFault::Restart | ServerFault::RestartEmpty => {
                 restart(set, Node::Redis(set.master_of(self.slot())), fault)?
+            }
+            ServerFault::MoveSlots => {
+                let (to, slots) = self.next_move();
+                for slot in slots {
+                    set.begin_moving(slot, to);
+                }
+            }
+            ServerFault::FinishMove => {
+                let (to, slots) = self.next_move();
+                for slot in slots {
+                    set.move_keys(slot, to);
+                    set.finish_moving(slot, to);
+                    set.await_agreement(slot, to);
+                }
             }
             ServerFault::Snapshot => snapshot.take(set)?,
             ServerFault::Restore => snapshot.restore(set)?,

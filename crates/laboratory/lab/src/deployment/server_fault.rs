@@ -55,6 +55,10 @@ pub(crate) enum ServerFault {
     Restore,
     /// An administrator makes another server the master. The old one goes on running.
     FailOver,
+    /// Begins to move the cluster slots of a storm's locks to another master.
+    MoveSlots,
+    /// Moves their keys, and ends the move.
+    FinishMove,
     /// An administrator ends the holders' sessions.
     EndSessions,
     /// An administrator breaks the scenario's lock.
@@ -85,6 +89,7 @@ impl ServerFault {
             ServerFault::Snapshot => "snapshot taken",
             ServerFault::Restore => "snapshot restored",
             ServerFault::FailOver => "planned failover",
+            ServerFault::MoveSlots | ServerFault::FinishMove => "slots move",
             ServerFault::EndSessions => "sessions ended by an administrator",
             ServerFault::Break => "lock broken by force",
         }

@@ -90,6 +90,8 @@ pub(super) fn draw(setup: &Setup, clients: &[String], seed: u64, length: Duratio
         let lasts = match fault {
             // The fault must outlast one write, or no client would reach its timeout.
             Fault::Server(_, ServerFault::SlowWrites) => SLOW_WRITE + span(&mut rng),
+            // A move must last long enough for locks to change hands meanwhile.
+            Fault::Server(_, ServerFault::MoveSlots) => TTL / 2 + span(&mut rng),
             _ if fault.lasts() => span(&mut rng),
             _ => Duration::ZERO,
         };

@@ -126,7 +126,8 @@ pub(super) fn repeatable(store: Topology) -> &'static [ServerFault] {
         Postgres | PostgresSession | Mysql => &[Freeze, Restart, ReadOnly, SlowWrites],
         Redis => &[Freeze, Restart, Fill, SlowWrites],
         Etcd | ZooKeeper => &[Freeze, Restart, SlowWrites],
-        Described(_) | Cluster => &[Freeze, Restart],
+        Described(_) => &[Freeze, Restart],
+        Cluster => &[Freeze, Restart, MoveSlots],
         Redlock => &[Freeze, Restart, CrashMaster],
         EtcdCluster | ZooKeeperEnsemble => &[CrashMaster, FreezeLeader, CutOffLeader, CutOffFollower],
         PgBouncer | PostgresStandby | PostgresSynchronous | MysqlSemisync => &[Freeze],
@@ -156,6 +157,7 @@ pub(super) fn remedy(fault: ServerFault) -> Option<ServerFault> {
     match fault {
         Freeze => Some(Thaw),
         Fill => Some(Clear),
+        MoveSlots => Some(FinishMove),
         SlowWrites => Some(QuickWrites),
         ReadOnly => Some(Writable),
         CrashMaster | FreezeLeader | CutOffLeader | CutOffFollower => Some(Rejoin),

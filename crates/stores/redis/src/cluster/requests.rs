@@ -42,6 +42,12 @@ impl Cluster {
         delivery: Delivery,
         trail: &Trail,
     ) -> Result<Reply, Failure> {
+        let request = match request {
+            Request::Script { script, keys, arguments } => {
+                Request::Script { script: script.for_cluster(), keys, arguments }
+            }
+            other => other,
+        };
         self.send_and_follow(key, request, delivery, trail).await.map_err(|failure| trail.conclude(failure))
     }
 
@@ -82,7 +88,10 @@ impl Cluster {
                     redirected = Some((self.redirected_to(&address, &master)?, true));
                     redirections += 1;
                 }
-                Redirection::Wait => clock::sleep(&*self.clock, pause.pause()).await,
+                Redirection::Wait => {
+                    redirections = 0; // each attempt during a move may begin with an `ASK`
+                    clock::sleep(&*self.clock, pause.pause()).await;
+                }
                 Redirection::Down => {
                     clock::sleep(&*self.clock, pause.pause()).await;
                     let _ = self.update_map(None).await;

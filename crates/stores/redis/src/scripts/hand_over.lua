@@ -3,7 +3,8 @@
 --
 -- KEYS, ARGV and the reply are those of release.lua. `stored` comes from release_unqueued.lua. queue.lua describes the queue.
 
-if type(stored) == 'string' and stored:sub(1, 42) == '1q' .. ARGV[1]:sub(3) and is_ours(stored) and end_of(stored) > now then
+if type(stored) == 'string' and stored:sub(1, 42) == '1q' .. ARGV[1]:sub(3) and is_ours(stored) and end_of(stored) > now
+  and not moving_slot then
   local call, queue, waiters = redis.call, KEYS[2], KEYS[3]
   local front = call('ZRANGE', queue, '0', '1')
   local owner = front[1]

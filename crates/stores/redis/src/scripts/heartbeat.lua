@@ -8,6 +8,12 @@
 
 local channel = ARGV[1]
 
+-- Behind a live exclusive holder, this script deletes nothing. So it can run during a move, and waiters keep their places.
+if moving_slot then
+  local value = redis.pcall('GET', LOCK)
+  if type(value) == 'string' and is_ours(value) and end_of(value) > now then moving_slot = nil end
+end
+
 local lock, foreign = read_lock()
 if foreign then return foreign end
 go_on_when_full()

@@ -93,9 +93,10 @@ local function read_shared(refusal)
   return lock
 end
 
--- The lock as a table; nil if there is none; nil and an error reply if the value is not a lock. `value` is the reply
--- to a GET, if the script has sent one.
+-- The lock as a table; nil if there is none; nil and an error reply if the value is not a lock, or if its slot is
+-- moving. Every script calls this before its first write. `value` is the reply to a GET, if the script has sent one.
 local function read_lock(value)
+  if moving_slot then return nil, moving_slot end
   if value == nil then value = redis.pcall('GET', LOCK) end
   if not value then return nil end
   if type(value) == 'table' and not value.err:find('WRONGTYPE') then return nil, value end

@@ -1,6 +1,7 @@
 //! A cluster: slots that move and masters that are replaced, while locks are held and waited for.
 
 mod messages;
+mod moving_slots;
 
 use std::time::Duration;
 

@@ -11,7 +11,8 @@ use super::open;
 const INNER_RUN: &str = "FENCEPOST_TEST_ON_NEWER_REDIS";
 
 /// The beginnings of the names of the tests in which newer servers differ.
-const DIFFERENT: [&str; 8] = [
+const DIFFERENT: [&str; 9] = [
+    "cluster::moving_slots",
     "cluster::r1_renewals_alone",
     "full::c2_a_full_server_refuses",
     "cluster::c4_the_wrong_scheme",

@@ -105,7 +105,7 @@ TEST_TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/fencepost-tests
 # Lets the tests find what scripts/testing/install-test-tools has installed.
 use_test_tools() {
     local tool
-    for tool in cargo-deny deno denokv lychee mdbook opentofu seaweedfs temporalio-cli; do PATH=$PATH:$TEST_TOOLS/$tool/bin; done
+    for tool in cargo-deny deno denokv kvrocks lychee mdbook opentofu seaweedfs temporalio-cli; do PATH=$PATH:$TEST_TOOLS/$tool/bin; done
     PATH=$TEST_TOOLS/kubernetes-client/bin:$TEST_TOOLS/kubernetes-server/bin:$PATH # both of one version
     PATH=$PATH:$TEST_TOOLS/minio-server/bin:$TEST_TOOLS/azurite/node_modules/.bin:$TEST_TOOLS/nodejs/bin
     export OLD_MINIO=${OLD_MINIO:-$TEST_TOOLS/old/minio-server/bin/minio}

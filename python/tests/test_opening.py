@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 import psycopg
 import pytest
 import redis
-from conftest import Program, Servers, python, until
+from conftest import Program, Server, Servers, python, until
 
 import fencepost
 from fencepost.filelock import FileLock
@@ -33,6 +33,20 @@ def test_a_lazy_store_connects_at_its_first_use(tmp_path: Path) -> None:
         assert (tmp_path / "locks").exists()
     with pytest.raises(fencepost.Invalid, match="no store has"):
         fencepost.open("nowhere://x", lazy=True)
+
+
+def test_a_redis_that_evicts_is_refused_until_the_risk_is_accepted(monkeypatch: pytest.MonkeyPatch) -> None:
+    server = Server("redis")
+    try:
+        with redis.Redis.from_url(server.url) as administrator:
+            administrator.config_set("maxmemory", "1gb", "maxmemory-policy", "volatile-lru")
+        with pytest.raises(fencepost.Error, match=r"known to break locks.*maxmemory-policy noeviction"):
+            fencepost.open(server.url)
+        monkeypatch.setenv("FENCEPOST_ACCEPT_RISK", "eviction")
+        with fencepost.open(server.url) as locks, locks.lock("a", wait=0):
+            assert len(locks.states()) == 1
+    finally:
+        server.end()
 
 
 def test_a_request_keeps_its_own_limit_while_another_one_connects(unreachable: str) -> None:

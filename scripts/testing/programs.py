@@ -20,7 +20,7 @@ TOOLS["full"] |= {"gpg", "HAProxy", "ip", "kazoo", "procps", "PyYAML", "script",
 TOOLS["quick"] = TOOLS["full"]
 TOOLS["rest-of-ci"] = TOOLS["full"] | {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL", "Prometheus"}
 TOOLS["all"] = TOOLS["rest-of-ci"] | {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu", "Pgpool"}
-TOOLS["all"] |= {"SeaweedFS", "Redis 8", "valgrind", "Valkey 9", "ZooKeeper 3.9"}
+TOOLS["all"] |= {"Kvrocks", "SeaweedFS", "Redis 8", "valgrind", "Valkey 9", "ZooKeeper 3.9"}
 
 # The quick run builds only the unit tests, and the test programs with these names.
 QUICK_PROGRAMS = ["client", "command", "service", "suite"]

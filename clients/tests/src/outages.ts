@@ -12,6 +12,16 @@ import { ask, eventually, read, redisCli, who } from "./servers.js";
 const ttlMs = 500_000;
 
 export const OUTAGES: Cases = {
+  async "a Redis that evicts is refused until the variable accepts the risk"({ client, redis, store }) {
+    await redisCli(redis, "config", "set", "maxmemory", "1gb", "maxmemory-policy", "volatile-lru");
+    const target = { url: store, isStore: true };
+    using refusing = new Driver(client.language);
+    const { message } = await refusing.start("withLock", target, "a").expectError("Fencepost");
+    assert.match(`${message}`, /known to break locks.*maxmemory-policy noeviction/);
+    using accepting = new Driver(client.language, { FENCEPOST_ACCEPT_RISK: "eviction" });
+    await (await accepting.hold(target, "a")).finish();
+  },
+
   async "a release and a resignation wait for a store that restarts"({ client, redis, service }) {
     const forms = ["withLock", "campaign"] as const;
     const calls = forms.map((form) => client.start(form, service, form, { ttlMs }));

@@ -236,6 +236,7 @@ mod page_examples;
 mod pages;
 pub mod registry;
 mod request;
+mod risks;
 pub mod scheduler;
 mod scope;
 pub mod semaphore;

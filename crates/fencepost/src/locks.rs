@@ -100,8 +100,8 @@ impl Locks {
     ///
     /// # Errors
     /// Fails with [`ErrorKind::InvalidInput`] if no store in this build supports the URL, or with
-    /// [`ErrorKind::Misconfigured`] if you have to [choose a namespace](LocksBuilder::namespace). Each store's page in
-    /// the manual lists its other errors.
+    /// [`ErrorKind::Misconfigured`] if you have to [choose a namespace](LocksBuilder::namespace) or the server is known
+    /// to break locks, such as a Redis that evicts keys. Each store's page in the manual lists its other errors.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because opening takes no lock.

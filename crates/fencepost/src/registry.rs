@@ -34,8 +34,9 @@ use futures_util::future::try_join;
 
 use crate::{
     config,
-    moving::{self, MovingStore},
+    moving::{self, MovingStore, Step},
     os,
+    risks::{AcceptedRisks, Access},
 };
 
 /// The stores in this build, with their URL schemes.
@@ -115,13 +116,16 @@ const FEATURES: &[(&str, &[&str], bool)] = &[
 
 /// Opens the store at `url` directly, without the client that renews leases.
 ///
+/// Unlike [`Locks::open`](crate::Locks::open), this also opens a server that is known to break locks, so that you can
+/// inspect it. Claims on such a store fail.
+///
 /// # Errors
 /// Fails with [`ErrorKind::InvalidInput`] if no store in this build supports the URL. Other errors depend on the store.
 ///
 /// # Cancel safety
 /// This call is cancel safe, because opening takes no lock.
 pub async fn open_store(url: &str, namespace: Namespace, clock: Arc<dyn Clock>) -> Result<Arc<dyn Store>, Error> {
-    open_with(None, url, None, Some(namespace), clock).await
+    open_with(None, url, None, Some(namespace), clock, Access::Inspecting).await
 }
 
 /// Like [`open_store`], but also accepts the `custom` scheme of a store from another crate.
@@ -131,6 +135,7 @@ pub(crate) async fn open_with(
     password: Option<Secret>,
     namespace: Option<Namespace>,
     clock: Arc<dyn Clock>,
+    access: Access,
 ) -> Result<Arc<dyn Store>, Error> {
     let store = config::resolve(url)?;
     let namespace = namespace.map_or_else(|| store.default_namespace(), Ok)?;
@@ -144,10 +149,14 @@ pub(crate) async fn open_with(
     }
 
     let Some((step, second)) = moving::take_other(&mut url)? else {
-        return open_one(custom, url, namespace, clock).await;
+        return open_one(custom, url, namespace, clock, access).await;
     };
-    let open = |url| open_one(custom, url, namespace.clone(), clock.clone());
-    let (main, second) = try_join(open(url), open(second)).await?;
+    let open = |url, access| open_one(custom, url, namespace.clone(), clock.clone(), access);
+    let (to_main, to_second) = match step {
+        Step::Two => (Access::MovingAway, access),
+        Step::Three => (access, Access::MovingAway),
+    };
+    let (main, second) = try_join(open(url, to_main), open(second, to_second)).await?;
     Ok(Arc::new(MovingStore::new(step, main, second, clock)))
 }
 
@@ -168,10 +177,13 @@ async fn open_one(
     url: StoreUrl,
     namespace: Namespace,
     clock: Arc<dyn Clock>,
+    access: Access,
 ) -> Result<Arc<dyn Store>, Error> {
     let scheme = custom.iter().chain(SCHEMES).find(|scheme| scheme.names.contains(&url.scheme()));
     let scheme = scheme.ok_or_else(|| unknown(url.scheme(), custom.iter().chain(SCHEMES)))?;
-    (scheme.open)(Opening { url: url.clone(), namespace, clock }).await.map_err(|error| url.redact(error))
+    let accepted = AcceptedRisks::read(&url)?;
+    let opened = (scheme.open)(Opening { url: url.clone(), namespace, clock }).await;
+    accepted.admit(opened.map_err(|error| url.redact(error))?, access).await
 }
 
 /// The error for a URL scheme that no store of this build has.

@@ -49,7 +49,8 @@ pub(crate) async fn open_with(
     Ok(locks.for_efficiency().for_other_processes())
 }
 
-/// Opens the store to list locks, or to use a grant that another process took.
+/// Opens the store to list locks, or to use a grant that another process took. That also works on a server that is
+/// known to break locks.
 pub(crate) async fn browse(global: &Global) -> Result<Locks, Ending> {
     browse_until(global, BootClock.now()).await
 }
@@ -57,7 +58,14 @@ pub(crate) async fn browse(global: &Global) -> Result<Locks, Ending> {
 /// Like `browse`, but tries again until `until` while the store is unreachable.
 pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks, Ending> {
     let url = global.store()?;
-    Ok(builder(global, &url, global.namespace()?).wait(until.since(BootClock.now())).open().await?)
+    Ok(builder(global, &url, global.namespace()?).for_inspection().wait(until.since(BootClock.now())).open().await?)
+}
+
+/// Opens the store for a private service, and waits up to `wait` while it is unreachable.
+#[cfg(feature = "serve")]
+pub(crate) async fn open_for_private_service(global: &Global, wait: impl Into<Wait>) -> Result<Locks, Ending> {
+    let url = global.store()?;
+    Ok(builder(global, &url, global.namespace()?).wait(wait).open().await?)
 }
 
 /// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later.

@@ -83,7 +83,7 @@ pub(crate) fn doctor(global: &Global, args: &Doctor) -> Ending {
     // Runs in a process like that of `run`, so that a login fails here if it fails there.
     trial.locked_command(global).supervise(async |supervisor| {
         let locks = supervisor
-            .open(WaitTimeout::begin(Some(Duration::ZERO)))
+            .open_with(WaitTimeout::begin(Some(Duration::ZERO)), |builder| builder.for_inspection())
             .await
             .map_err(|ending| ending.adding_any(global.store_used().map(|used| format!("the store is {used}"))))?;
         let diagnosis = supervisor.unless_interrupted(Diagnosis::of(global, &locks, &trial)).await;

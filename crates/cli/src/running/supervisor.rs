@@ -204,12 +204,21 @@ fn await_end(guardian: &Process) {
 
 impl Supervisor<'_> {
     pub(crate) async fn open(&self, wait_timeout: WaitTimeout) -> Result<Locks<Efficiency>, Ending> {
+        self.open_with(wait_timeout, |builder| builder).await
+    }
+
+    /// Like [`open`](Self::open), with more settings.
+    pub(crate) async fn open_with(
+        &self,
+        wait_timeout: WaitTimeout,
+        set_up: fn(fencepost::LocksBuilder<'_>) -> fencepost::LocksBuilder<'_>,
+    ) -> Result<Locks<Efficiency>, Ending> {
         let opening =
             connection::open_with(self.locked.global, self.locked.command_flags.fenced, wait_timeout, |builder| {
                 let names = self.locked.names.clone();
                 let guardian = Arc::downgrade(&self.channel);
                 let owners_in_use = self.owners_in_use.subscribe();
-                builder.layer(|inner| SupervisedStore { inner, names, guardian, owners_in_use })
+                set_up(builder).layer(|inner| SupervisedStore { inner, names, guardian, owners_in_use })
             });
         let locks = self.unless_interrupted(opening).await??;
         self.freed_on_death.set(locks.capabilities().freed_on_death);

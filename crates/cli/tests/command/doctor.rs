@@ -8,7 +8,8 @@ use crate::world::{World, nobodys_address};
 #[test]
 #[ignore = "needs Redis"]
 fn the_class_decides_the_exit_code() {
-    let (_server, world) = World::on_redis(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
+    let (server, _) = World::on_redis(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
+    let world = World::on(format!("{}?accept_risk=eviction", server.url()));
     for (need, code) in [(&[][..], 0), (&["--need", "efficiency"], 0), (&["--need", "correctness"], 78)] {
         let output = world.finish(&[&["doctor"], need].concat());
         assert_eq!(output.code, code, "{need:?}: {}", output.stderr);

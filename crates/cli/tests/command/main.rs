@@ -38,6 +38,7 @@ mod periods;
 mod portable;
 mod postgres;
 mod redis;
+mod refused_servers;
 mod schedules;
 mod scripts;
 mod serve;

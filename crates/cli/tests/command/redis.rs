@@ -267,12 +267,13 @@ fn a_candidate_outlasts_an_unreachable_store() {
 #[test]
 #[ignore = "needs Redis"]
 fn warnings_are_logged_by_default_and_steps_on_request() {
-    let (_server, world) = World::on_redis(&["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"]);
-    let warned = world.finish(&["run", "a", "--", "true"]);
+    let (_server, world) = World::on_redis(&[]);
+    let run = ["--namespace", "'quoted'", "run", "a", "--", "true"];
+    let warned = world.finish(&run);
     assert_eq!((warned.code, warned.stderr.lines().count()), (0, 1), "{}", warned.stderr);
-    assert!(warned.stderr.contains("this Redis evicts keys"), "{}", warned.stderr);
-    assert_eq!(world.finish(&["-q", "run", "a", "--", "true"]).stderr, "");
-    assert_eq!(world.finish(&["--json", "ls"]).stderr, "");
+    assert!(warned.stderr.contains("has quotes"), "{}", warned.stderr);
+    assert_eq!(world.finish(&[&["-q"], &run[..]].concat()).stderr, "");
+    assert_eq!(world.finish(&["--namespace", "'quoted'", "--json", "ls"]).stderr, "");
     world.assert_logs_its_own_steps();
 }
 

@@ -119,6 +119,11 @@ pub trait StoreLayer: fmt::Debug + Send + Sync + 'static {
         self.inner().diagnose()
     }
 
+    /// See [`Store::known_risks`].
+    fn known_risks(&self) -> &[Finding] {
+        self.inner().known_risks()
+    }
+
     /// See [`Store::expect_primary`].
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
         self.inner().expect_primary()
@@ -212,6 +217,10 @@ impl<L: StoreLayer> Store for L {
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         StoreLayer::diagnose(self)
+    }
+
+    fn known_risks(&self) -> &[Finding] {
+        StoreLayer::known_risks(self)
     }
 
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {

@@ -67,6 +67,7 @@ pub type Guard = Box<dyn Any + Send + Sync>;
 /// | administration | [`list`](Store::list) | can read one page without reading all locks |
 /// | | [`prune`](Store::prune) | can remove the records of unused names |
 /// | | [`diagnose`](Store::diagnose) | has server settings that affect safety |
+/// | | [`known_risks`](Store::known_risks) | can recognise a server that breaks locks |
 /// | moves between stores | [`raise_fences`](Store::raise_fences) | can choose its fences |
 /// | access to a grant | [`guard`](Store::guard) | can make the user's own writes conditional on a grant |
 /// | | [`descriptor`](Store::descriptor) | holds a grant by an open file |
@@ -211,6 +212,14 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
     /// store's class, in which case the call fails. The default reports nothing.
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// Returns the reasons why this server is known to break locks, as the store found them when it was opened.
+    ///
+    /// The client then refuses the store, unless its user accepts each risk by the name in [`Finding::check`], which
+    /// is `eviction`, `replica` or `incompatible`. Report only what is certain. The default reports nothing.
+    fn known_risks(&self) -> &[Finding] {
+        &[]
     }
 
     // Optional: moves between stores

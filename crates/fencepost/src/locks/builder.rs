@@ -18,6 +18,7 @@ use crate::{
     client::Client,
     observe::{ClientMetrics, Observed},
     outage, registry,
+    risks::Access,
 };
 
 /// The options for opening a store, for when [`Locks::open`] is not enough. Created by [`Locks::builder`].
@@ -47,6 +48,7 @@ pub struct LocksBuilder<'a> {
     observed: bool,
     metric_groups: Vec<String>,
     wait: Wait,
+    access: Access,
 }
 
 type Layer = Box<dyn FnOnce(Arc<dyn Store>) -> Arc<dyn Store> + Send + Sync>;
@@ -70,6 +72,7 @@ impl<'a> LocksBuilder<'a> {
             observed: false,
             metric_groups: Vec::new(),
             wait: Wait::Once,
+            access: Access::Locking,
         }
     }
 
@@ -149,6 +152,13 @@ impl<'a> LocksBuilder<'a> {
         self
     }
 
+    /// Opens even a server that is known to break locks, on which claims then fail.
+    #[doc(hidden)] // for the CLI
+    pub fn for_inspection(mut self) -> Self {
+        self.access = Access::Inspecting;
+        self
+    }
+
     /// Connects to the store with these options.
     ///
     /// # Errors
@@ -164,6 +174,7 @@ impl<'a> LocksBuilder<'a> {
                 self.password.clone(),
                 self.namespace.clone(),
                 self.clock.clone(),
+                self.access,
             )
         };
         let mut store = outage::open_within(self.wait, &*self.clock, open).await?;

@@ -69,6 +69,21 @@ impl RedisServer {
         started("redis-server", || Self::start_at(free_address(), settings))
     }
 
+    /// Starts Kvrocks, which speaks the protocol of Redis. Only commands work on it, and no restart or snapshot.
+    pub fn start_kvrocks() -> Self {
+        started("kvrocks", || {
+            let address = free_address();
+            let directory = in_memory("kvrocks-");
+            let mut kvrocks = Command::new("kvrocks");
+            kvrocks.args(["--bind", "127.0.0.1", "--port", &address.port().to_string(), "--workers", "1"]);
+            kvrocks.arg("--dir").arg(directory.path());
+            let process = Process::default();
+            process.start(&mut kvrocks, directory.path(), "kvrocks");
+            let server = Self { address, arguments: Vec::new(), directory, password: None, process };
+            server.process.comes_up(|pid| server.is_up_as(pid)).then_some(server)
+        })
+    }
+
     /// Starts a server on its own wall clock.
     pub fn start_on(clock: &Arc<WallClock>) -> Self {
         started("redis-server", || Self::start_as(Process::on(clock), free_address(), &[]))

@@ -21,7 +21,7 @@ const MIN_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 const DEFAULT_PORT: u16 = 3306;
 
 const KNOWN: &str = "mode, cleanup, user, password_file, socket, timeout, connect_timeout, idle_timeout, sslmode, ca, \
-    cert, key, crl and tls_verify";
+    cert, key, crl, tls_verify and accept_risk";
 
 /// Decides whether a lock also ends with the connection of its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

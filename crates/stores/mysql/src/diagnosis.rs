@@ -1,6 +1,7 @@
 //! Checks the server's settings for `fencepost doctor`.
 
 mod load;
+pub(crate) mod replica;
 
 use std::collections::HashMap;
 

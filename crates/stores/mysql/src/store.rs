@@ -36,6 +36,7 @@ pub(crate) struct MysqlStore {
     client: Arc<Client>,
     capabilities: Capabilities,
     cleanup: Cleanup,
+    risk: Option<Finding>,
 }
 
 /// Returns what the store in its default mode supports and guarantees, without connecting to it.
@@ -71,6 +72,7 @@ impl MysqlStore {
             client.close();
             return Err(failure::no_tables().error(Operation::Open, None));
         }
+        let risk = diagnosis::replica::risk(&client).await.map_err(|failure| failure.error(Operation::Open, None))?;
         if let Some(liveness) = session.liveness {
             task::spawn(listener::listen(client.clone(), liveness));
         }
@@ -79,7 +81,7 @@ impl MysqlStore {
         if !config.cleans_up {
             cleanup.disable();
         }
-        Ok(Self { client, capabilities, cleanup })
+        Ok(Self { client, capabilities, cleanup, risk })
     }
 }
 
@@ -163,6 +165,10 @@ impl Store for MysqlStore {
             findings.push(cleanup::leftovers(&self.client, &self.cleanup).await);
             Ok(findings)
         })
+    }
+
+    fn known_risks(&self) -> &[Finding] {
+        self.risk.as_slice()
     }
 
     fn report_losses(&self, to: LossReporter) {

@@ -134,7 +134,7 @@ impl RedisConfig {
 /// Translates the options of other clients, and reads those of TLS.
 pub(crate) fn take_tls(url: &mut StoreUrl) -> Result<Option<Policy>, Error> {
     let has_tls = url.scheme().starts_with("rediss") || url.scheme() == "redlocks";
-    let mut of_tls = ["ssl_cert_reqs", "ssl[verify_peer]"].into_iter();
+    let mut of_tls = ["ssl_cert_reqs", "ssl[verify_peer]", "verifyPeer"].into_iter();
     if !has_tls && let Some(option) = of_tls.find(|option| url.option(option).is_some()) {
         return Err(invalid(format!("the URL option `{option}` needs TLS")).advise("begin the URL with `rediss`"));
     }
@@ -145,7 +145,7 @@ pub(crate) fn take_tls(url: &mut StoreUrl) -> Result<Option<Policy>, Error> {
 /// The names of the known options, for error messages.
 pub(crate) fn options_of(tls: bool) -> String {
     let tls = if tls { format!(", {}", tls::OPTIONS) } else { format!(" (and for `rediss` URLs {})", tls::OPTIONS) };
-    format!("user, password_file, timeout, connect_timeout, replicas, replicas_timeout, fence{tls}")
+    format!("user, password_file, timeout, connect_timeout, replicas, replicas_timeout, fence, accept_risk{tls}")
 }
 
 /// Fails if the URL names a server twice.
@@ -224,6 +224,32 @@ mod tests {
         read("redis://h?ssl_cert_reqs=required").unwrap_err();
         let error = read("rediss://:hunter2@h?ssl_cert_reqs=nome").unwrap_err().to_string();
         assert!(error.contains("ssl_cert_reqs") && !error.contains("hunter2"), "{error}");
+    }
+
+    #[test]
+    fn options_that_only_tune_another_client_are_ignored() {
+        for options in [
+            "pool=5&pool_timeout=5&reconnect_attempts=2&driver=hiredis&id=web", // Rails
+            "retry_on_error=1&socket_read_size=65536&lib_name=shop",            // redis-py
+            "keepAlive=30000&noDelay=true&commandTimeout=5000&connectionName=web&enableOfflineQueue=false", // ioredis
+            "max_idle_conns=4&conn_max_lifetime=1h&min_retry_backoff=8ms&pool_fifo=true", // go-redis
+            "clientName=web&libraryName=shop",                                  // Lettuce
+            "tcp_nodelay=1&async_connect=1&alias=first",                        // Predis
+        ] {
+            let config = read(&format!("redis://h/2?{options}")).unwrap();
+            assert_eq!((config.database, config.timeout), (2, RedisConfig::new("h", 1).timeout), "{options}");
+        }
+    }
+
+    #[test]
+    fn lettuce_gets_the_check_of_the_certificate_that_it_names() {
+        let policy = |options: &str| format!("{:?}", read(&format!("rediss://h?{options}")).unwrap().tls);
+        for (theirs, ours) in [("FULL", "full"), ("CA", "ca"), ("NONE", "none")] {
+            assert_eq!(policy(&format!("verifyPeer={theirs}")), policy(&format!("tls_verify={ours}")));
+        }
+        for bad in ["redis://h?verifyPeer=FULL", "rediss://h?verifyPeer=FULL&tls_verify=none"] {
+            read(bad).unwrap_err();
+        }
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! What the settings of the servers mean for locks. Opening a store logs some of these findings as warnings.
+//! What the settings of the servers mean for locks. Opening a store already looks for some of these findings.
 
 pub(crate) mod opening;
 pub(crate) mod permissions;

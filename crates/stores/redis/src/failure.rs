@@ -182,6 +182,7 @@ pub(crate) fn refused(code: &str, text: &str) -> Failure {
         "DENIED" => Failure::denied("Redis is in protected mode and accepts clients only from its own host")
             .advise("set a password on the server (`requirepass`), or `protected-mode no` in a network that you trust"),
         "FOREIGNVALUE" | "WRONGTYPE" => foreign(),
+        "ERR" if text.starts_with("Invalid argument: WRONGTYPE") => foreign(), // Kvrocks
         // `text` is the key, whose name is percent-encoded.
         "FOREIGNFENCE" => {
             let message = format!("the key `{text}` in Redis should contain the lock's last fence, and is damaged");

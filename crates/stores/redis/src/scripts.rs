@@ -113,6 +113,7 @@ scripts! {
     RESIZE = "record" "leases" "queue" "holders" "resize";
     WATCH_CELL = "cell" "watch_cell";
     CHANGE_CELL = "cell" "change_cell";
+    PROBE_TYPES = "probe_types";
 
     QUORUM_CLAIM = "record" "fence" "leases" "queue" "holders" "quorum_vote" "quorum_claim";
     QUORUM_CONFIRM = "record" "fence" "leases" "queue" "holders" "quorum_confirm";

@@ -29,7 +29,10 @@ use crate::{
     cluster::{Cluster, ClusterConfig, Subscriptions},
     config::RedisConfig,
     connection::{Connection, route::Fixed},
-    diagnosis::{self, opening},
+    diagnosis::{
+        self,
+        opening::{self, Survey},
+    },
     failure::Failure,
     listing, permits, release, renewal,
     sentinel::{SentinelConfig, Sentinels},
@@ -41,13 +44,14 @@ use crate::{
 pub(crate) struct RedisStore {
     pub(crate) client: Arc<Client>,
     capabilities: Capabilities,
+    risks: Vec<Finding>,
 }
 
 impl RedisStore {
     /// Connects to the servers that the URL names, and checks their settings. Also returns how it uses TLS.
     pub(crate) async fn open(Opening { mut url, namespace, clock }: Opening) -> Result<(Self, Option<Policy>), Error> {
         let is_fenced = fences_from_clock(&mut url)?;
-        let (servers, tls) = match url.scheme().split_once('+') {
+        let ((servers, survey), tls) = match url.scheme().split_once('+') {
             Some((_, "sentinel")) => {
                 let config = SentinelConfig::from_url(url)?;
                 (behind_sentinels(&config, &clock).await?, config.master.tls)
@@ -68,30 +72,31 @@ impl RedisStore {
             Servers::Cluster { .. } => [cluster_capabilities, fenced_cluster_capabilities],
         };
         let client = Client::new(servers, &namespace, &new_id()?, is_fenced, clock);
-        Ok((Self { client, capabilities: if is_fenced { fenced() } else { plain() } }, tls))
+        let risks = survey.risks(&client).await.map_err(failed)?;
+        Ok((Self { client, capabilities: if is_fenced { fenced() } else { plain() }, risks }, tls))
     }
 }
 
-async fn one_server(config: &RedisConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+async fn one_server(config: &RedisConfig, clock: &Arc<dyn Clock>) -> Result<(Servers, Survey), Error> {
     let connection = Arc::new(Connection::new(Fixed::new(config)?, config, clock.clone()));
-    opening::check_server(&connection).await.map_err(failed)?;
-    Ok(Servers::One { connection, sentinels: None })
+    let survey = opening::check_server(&connection).await.map_err(failed)?;
+    Ok((Servers::One { connection, sentinels: None }, survey))
 }
 
-async fn behind_sentinels(config: &SentinelConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+async fn behind_sentinels(config: &SentinelConfig, clock: &Arc<dyn Clock>) -> Result<(Servers, Survey), Error> {
     let sentinels = Arc::new(Sentinels::new(config)?);
     let connection = Arc::new(Connection::new(sentinels.clone(), &config.master, clock.clone()));
-    opening::check_server(&connection).await.map_err(failed)?;
+    let survey = opening::check_server(&connection).await.map_err(failed)?;
     sentinels.watch(&connection, clock);
-    Ok(Servers::One { connection, sentinels: Some(sentinels) })
+    Ok((Servers::One { connection, sentinels: Some(sentinels) }, survey))
 }
 
-async fn cluster(config: &ClusterConfig, clock: &Arc<dyn Clock>) -> Result<Servers, Error> {
+async fn cluster(config: &ClusterConfig, clock: &Arc<dyn Clock>) -> Result<(Servers, Survey), Error> {
     // Wrong TLS settings must fail here, because the cluster would take them for a node that is unreachable.
     Fixed::new(&config.nodes[0])?;
     let cluster = Cluster::open(&config.nodes, clock.clone()).await.map_err(failed)?;
-    opening::check_masters(cluster.masters().await.unwrap_or_default()).await;
-    Ok(Servers::Cluster { cluster: Box::new(cluster), subscriptions: Subscriptions::new() })
+    let survey = opening::check_masters(cluster.masters().await.unwrap_or_default()).await;
+    Ok((Servers::Cluster { cluster: Box::new(cluster), subscriptions: Subscriptions::new() }, survey))
 }
 
 fn failed(failure: Failure) -> Error {
@@ -171,6 +176,10 @@ impl Store for RedisStore {
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(diagnosis::diagnose(&self.client))
+    }
+
+    fn known_risks(&self) -> &[Finding] {
+        &self.risks
     }
 
     fn report_losses(&self, to: LossReporter) {

@@ -1,5 +1,5 @@
-//! Takes one lock as `run` does, renews it, and hands it over to a waiter. The settings can all be right while one of
-//! these steps fails.
+//! Takes one lock as `run` does, renews it, and hands it over to a waiter. Then it sets a writer against a reader. The
+//! settings can all be right while one of these steps fails.
 
 use std::{sync::Arc, time::Duration};
 
@@ -7,7 +7,7 @@ use clap::Parser;
 use fencepost::{
     Attempt, Efficiency, Error, ErrorKind, LockName, Locks, Ttl,
     any::AnyLease,
-    claim::{Claim, Claimant, Claimed, Holding, Patience},
+    claim::{Claim, Claimant, Claimed, Holding, Mode, Patience, Want},
     clock,
     error::Operation,
     lock::Owner,
@@ -102,11 +102,27 @@ impl Trial {
     }
 
     async fn run(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<(), Stop> {
-        let holding = Holding::exclusive(self.name().clone(), Owner::random().map_err(failed("take"))?);
-        let waiter = Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::new(Claimant::here()) };
+        let waiter = self.new_claim(Mode::Exclusive)?;
         let handed_over = hand_over(locks, self.take(global, locks).await?, &waiter).await;
         let released = locks.store().release(&waiter.holding).await;
-        handed_over.and(released.map(drop).map_err(failed("release")))
+        handed_over.and(released.map(drop).map_err(failed("release")))?;
+        if !locks.capabilities().shared {
+            return Ok(());
+        }
+
+        let reader = self.new_claim(Mode::Shared)?;
+        let writer = self.new_claim(Mode::Exclusive)?;
+        let mut result = keep_writer_out(locks, &reader, &writer).await;
+        for claim in [writer, reader] {
+            let released = locks.store().release(&claim.holding).await;
+            result = result.and(released.map(drop).map_err(failed("release")));
+        }
+        result
+    }
+
+    fn new_claim(&self, mode: Mode) -> Result<Claim, Stop> {
+        let holding = Holding::one(Want { name: self.name().clone(), mode }, Owner::random().map_err(failed("take"))?);
+        Ok(Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::new(Claimant::here()) })
     }
 
     async fn take(&self, global: &Global, locks: &Locks<Efficiency>) -> Result<AnyLease, Stop> {
@@ -149,6 +165,22 @@ async fn hand_over(locks: &Locks<Efficiency>, mut held: AnyLease, waiter: &Claim
         return Err(Stop::Busy);
     }
     Err(misbehaves("hand over", &format!("the waiter did not get the free lock within {HAND_OVER_WITHIN:?}")))
+}
+
+/// Lets `reader` take the lock, and checks that `writer` then finds it busy.
+async fn keep_writer_out(locks: &Locks<Efficiency>, reader: &Claim, writer: &Claim) -> Result<(), Stop> {
+    let is_granted = async |claim| {
+        let claimed = locks.store().claim(claim, Patience::Once).await.map_err(failed("share"))?;
+        Ok(matches!(claimed, Claimed::Granted(_)))
+    };
+    if !is_granted(reader).await? {
+        return Err(Stop::Busy);
+    }
+    if !is_granted(writer).await? {
+        return Ok(());
+    }
+    let error = Error::new(ErrorKind::Misconfigured, Operation::Claim, "a writer got the lock while a reader held it");
+    Err(Stop::Failed("share", error.advise("use a server that the store's page in docs/stores names")))
 }
 
 fn misbehaves(step: &'static str, how: &str) -> Stop {

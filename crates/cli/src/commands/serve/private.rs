@@ -24,7 +24,7 @@ use std::{
 };
 
 use fencepost::{
-    clock::{self, BootClock, Clock},
+    clock::{self, BootClock},
     lock::Owner,
 };
 use fencepost_serve::{AtEnd, Config, Listen, Service};
@@ -62,7 +62,7 @@ pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending,
     let mut parent_ends =
         pin!(async { tokio::task::spawn_blocking(read_until_end).await.unwrap_or(Instruction::Keep) });
     let locks = tokio::select! {
-        locks = connection::browse_until(global, BootClock.now().after(OPEN_WITHIN)) => locks?,
+        locks = connection::open_for_private_service(global, OPEN_WITHIN) => locks?,
         _ = &mut parent_ends => return Ok(Ending::done()),
     };
 

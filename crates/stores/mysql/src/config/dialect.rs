@@ -13,6 +13,7 @@ use fencepost_core::{
 };
 
 const OPTIONS: &Dialect = &[
+    ("accept_risk", Ignored), // our own, which the facade reads
     // The program `mysql`, and the drivers for Python, Ruby and PHP
     ("ssl-ca ssl_ca sslca sslrootcert serverSslCert", Alias("ca")),
     ("ssl-cert ssl_cert sslcert", Alias("cert")),

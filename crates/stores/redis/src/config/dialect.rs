@@ -7,6 +7,7 @@ use fencepost_core::url::dialect::{
 };
 
 pub(super) const OPTIONS: &Dialect = &[
+    ("accept_risk", Ignored), // our own, which the facade reads
     ("username", Alias("user")),
     ("auth", Alias("password")),
     ("timeout connect_timeout", Seconds),
@@ -27,10 +28,20 @@ pub(super) const OPTIONS: &Dialect = &[
     ("ssl_check_hostname ssl[verify_peer_name]", Values(&[(ON, "tls_verify=full"), (OFF, "tls_verify=ca")])),
     ("socket_timeout socket_connect_timeout socket_keepalive retry_on_timeout health_check_interval", Ignored),
     ("max_connections decode_responses encoding encoding_errors client_name client_class protocol", Ignored),
+    ("retry_on_error socket_read_size lib_name lib_version", Ignored),
+    // Rails
+    ("pool reconnect_attempts driver id", Ignored),
     // Symfony and Laravel
+    ("tcp_nodelay async_connect alias", Ignored),
     ("lazy persistent persistent_id read_timeout read_write_timeout retry_interval tcp_keepalive class", Ignored),
     // Node.js and Go
     ("family connectTimeout maxRetriesPerRequest enableReadyCheck lazyConnect", Ignored),
+    ("keepAlive noDelay commandTimeout socketTimeout connectionName enableOfflineQueue enableAutoPipelining", Ignored),
+    ("max_idle_conns max_active_conns conn_max_idle_time conn_max_lifetime idle_timeout max_conn_age", Ignored),
+    ("min_retry_backoff max_retry_backoff pool_fifo idle_check_frequency max_redirects", Ignored),
     ("dial_timeout write_timeout pool_size pool_timeout min_idle_conns max_retries", Ignored),
     ("skip_verify", Values(&[(ON, "tls_verify=none"), (OFF, "verified")])),
+    // Lettuce, which Spring uses
+    ("clientName libraryName libraryVersion", Ignored),
+    ("verifyPeer", Values(&[("FULL", "tls_verify=full"), ("CA", "tls_verify=ca"), ("NONE", "tls_verify=none")])),
 ];

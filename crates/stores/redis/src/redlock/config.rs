@@ -118,8 +118,8 @@ impl RedlockConfig {
                 .advise("write USER:PASSWORD@HOST, or name the password's file with `?password_file=/path`"));
         }
         url.finish(
-            "user, password_file, node_timeout, connect_timeout, drift, restart_guard, fence (and for `redlocks` URLs \
-             ca, cert, key, crl, tls_verify)",
+            "user, password_file, node_timeout, connect_timeout, drift, restart_guard, fence, accept_risk (and for \
+             `redlocks` URLs ca, cert, key, crl, tls_verify)",
         )?;
         Ok(Self { nodes, node_limit, is_fenced, drift, restart_guard })
     }

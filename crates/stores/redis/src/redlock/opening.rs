@@ -4,6 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
+    diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
     limits::Ttl,
 };
@@ -15,8 +16,13 @@ use super::{
 };
 use crate::{diagnosis::opening::check_server, failure::Failure};
 
-/// Fails without a quorum of servers, and warns if servers are missing or do not vote yet.
-pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, spare: usize) -> Result<(), Error> {
+/// Fails without a quorum of servers, and warns if servers are missing or do not vote yet. Returns a finding for each
+/// server that evicts keys. A look-alike's handling of hashes does not matter here, because Redlock has no readers.
+pub(super) async fn check_servers(
+    nodes: &[Arc<Node>],
+    config: &RedlockConfig,
+    spare: usize,
+) -> Result<Vec<Finding>, Error> {
     let within = config.nodes.first().map_or(Duration::ZERO, |server| server.connect_timeout.saturating_mul(2));
     let mut checked = join_all(nodes.iter().map(|node| check_node(node, within))).await;
     // `node_timeout` is so short that one stall of this process makes all servers seem unreachable.
@@ -26,6 +32,7 @@ pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, s
         join_all(unreachable.into_iter().map(async |(node, checked)| *checked = check_node(node, within).await)).await;
     }
 
+    let evictions = checked.iter().flatten().flatten().cloned().collect();
     assess(nodes, checked, spare)?;
     let longest = config.restart_guard.span(Ttl::DEFAULT.get());
     let young: Vec<_> = nodes.iter().filter_map(|node| node.restarted_recently(longest)).collect();
@@ -37,13 +44,14 @@ pub(super) async fn check_servers(nodes: &[Arc<Node>], config: &RedlockConfig, s
             each.join("; ")
         );
     }
-    Ok(())
+    Ok(evictions)
 }
 
-async fn check_node(node: &Node, within: Duration) -> Result<(), Failure> {
+async fn check_node(node: &Node, within: Duration) -> Result<Vec<Finding>, Failure> {
     let checked = async {
-        check_server(&node.connection).await?;
-        node.identify().await.map(drop)
+        let survey = check_server(&node.connection).await?;
+        node.identify().await?;
+        Ok(survey.evictions.into_iter().map(|eviction| eviction.on(&node.address)).collect())
     };
     tokio::time::timeout(within, checked).await.unwrap_or_else(|_| {
         let message = format!("{} did not answer within {within:?}", node.address);
@@ -56,7 +64,7 @@ fn is_unreachable(failure: &Failure) -> bool {
 }
 
 /// Only a server that does not answer may be missing. Any other failure must be repaired.
-fn assess(nodes: &[Arc<Node>], checked: Vec<Result<(), Failure>>, spare: usize) -> Result<(), Error> {
+fn assess(nodes: &[Arc<Node>], checked: Vec<Result<Vec<Finding>, Failure>>, spare: usize) -> Result<(), Error> {
     let mut unreachable = Vec::new();
     for (node, failure) in nodes.iter().zip(checked).filter_map(|(node, checked)| Some((node, checked.err()?))) {
         if !is_unreachable(&failure) {

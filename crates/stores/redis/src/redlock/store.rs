@@ -40,6 +40,7 @@ use crate::{
 pub(super) struct RedlockStore {
     pub(super) client: QuorumClient,
     capabilities: Capabilities,
+    risks: Vec<Finding>,
     /// The tasks that pass on losses. They end with the store.
     losses: Mutex<JoinSet<()>>,
 }
@@ -66,10 +67,10 @@ impl RedlockStore {
             nodes.push(Node::new(index, server.address(), connection, client, roster.clone()));
         }
 
-        opening::check_servers(&nodes, config, quorum.spare()).await?;
+        let risks = opening::check_servers(&nodes, config, quorum.spare()).await?;
         let client = QuorumClient::new(nodes, quorum, config.restart_guard, clock);
         let capabilities = if config.is_fenced { fenced_capabilities() } else { capabilities() };
-        Ok(Self { client, capabilities, losses: Mutex::default() })
+        Ok(Self { client, capabilities, risks, losses: Mutex::default() })
     }
 }
 
@@ -118,6 +119,10 @@ impl Store for RedlockStore {
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(async { Ok(diagnosis::diagnose(&self.client).await) })
+    }
+
+    fn known_risks(&self) -> &[Finding] {
+        &self.risks
     }
 
     fn report_losses(&self, to: LossReporter) {

@@ -7,26 +7,8 @@ use fencepost_core::{
 use fencepost_servers::{ClientLog, ClusterSet, RedisServer, SentinelSet, sentinel_naming};
 
 use super::{
-    SOON, TTL, claim, client, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel, take,
-    within,
+    SOON, TTL, claim, cluster, eventually, eventually_async, open, queue, redlock, release, sentinel, take, within,
 };
-
-#[tokio::test]
-#[ignore = "needs Redis"]
-async fn a_server_that_may_evict_locks_is_warned_of() {
-    const EVICTS: &str = "this Redis evicts keys when its memory is full";
-    let server = RedisServer::start();
-    for (memory, policy, warnings) in
-        [("0", "allkeys-lru", 0), ("100mb", "noeviction", 0), ("100mb", "allkeys-lru", 1), ("100mb", "volatile-ttl", 1)]
-    {
-        server.cli(&["CONFIG", "SET", "maxmemory", memory, "maxmemory-policy", policy]);
-        let log = ClientLog::begin();
-        let store = client(&server).await;
-        assert_eq!(log.warnings(EVICTS), warnings, "{memory} {policy}");
-        take(&store, &format!("{memory} {policy}"), TTL).await;
-        assert_eq!(log.warnings(EVICTS), warnings, "one warning, when the store opens");
-    }
-}
 
 #[tokio::test]
 #[ignore = "needs Redis"]

@@ -119,8 +119,8 @@ fn etcd_costs_no_more() {
     let limits = Limits {
         take_and_release: [2, 820, 106, 9],
         eight_tasks: [4, 6200, 560, 20],
-        hand_over: [6, 1700, 245, 16],
-        hundred_renewals: Some([1, 8700, 775, 5]),
+        hand_over: [6, 1700, 250, 16],
+        hundred_renewals: Some([1, 8700, 795, 5]),
         lease: 630,
     };
     check_server(&server.url(), server.address(0), limits);

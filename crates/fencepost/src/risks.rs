@@ -22,7 +22,7 @@ use fencepost_core::{
 const OPTION: &str = "accept_risk";
 const VARIABLE: &str = "FENCEPOST_ACCEPT_RISK";
 /// The names that stores give to the findings of [`Store::known_risks`].
-const NAMES: [&str; 3] = ["eviction", "replica", "incompatible"];
+const NAMES: [&str; 4] = ["eviction", "replica", "incompatible", "schemas"];
 
 /// What a store is opened for, which decides what happens if its server is known to break locks.
 #[derive(Clone, Copy, Debug)]

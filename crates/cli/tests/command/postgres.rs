@@ -27,6 +27,28 @@ fn a_database_is_migrated_and_jobs_run_under_its_fences() {
     assert_eq!(fences, [1, 2, 3]);
 }
 
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn a_second_set_of_locks_in_the_schema_public_is_refused() {
+    let server = PostgresServer::start();
+    let plain = World::on(server.url("postgres"));
+    let prisma = World::on(format!("{}?schema=public", server.url("postgres")));
+    let run = ["run", "deploy", "--", "true"];
+    plain.finish(&["migrate"]).with_code(0);
+    prisma.finish(&["migrate"]).with_code(78);
+
+    server.sql("postgres", &prisma.finish(&["migrate", "--print"]).stdout);
+    let refused = prisma.finish(&run).with_code(78).stderr;
+    assert!(refused.contains("do not exclude each other"), "{refused}");
+    World::on(format!("{}&accept_risk=schemas", prisma.store)).finish(&run).with_code(0);
+    prisma.finish(&["ls"]).with_code(0);
+    plain.finish(&run).with_code(0);
+
+    let page = include_str!("../../../../docs/stores/postgres.md");
+    server.sql("postgres", page.lines().find(|line| line.starts_with("DROP FUNCTION public.")).unwrap());
+    assert_eq!(plain.finish(&run).with_code(0).stderr, "");
+}
+
 /// Other migration tools get the same tables from the printed SQL.
 #[test]
 #[ignore = "needs PostgreSQL"]

@@ -217,7 +217,7 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
     /// Returns the reasons why this server is known to break locks, as the store found them when it was opened.
     ///
     /// The client then refuses the store, unless its user accepts each risk by the name in [`Finding::check`], which
-    /// is `eviction`, `replica` or `incompatible`. Report only what is certain. The default reports nothing.
+    /// is `eviction`, `replica`, `incompatible` or `schemas`. Report only what is certain. The default reports nothing.
     fn known_risks(&self) -> &[Finding] {
         &[]
     }

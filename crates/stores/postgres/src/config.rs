@@ -27,7 +27,7 @@ use self::{
 };
 
 const KNOWN: &str = "mode, cleanup, fence, user, password_file, host, port, dbname, service, target_session_attrs, schema, \
-    timeout, connect_timeout, idle_timeout, sslmode, ca, cert, key, crl, tls_verify, and what libpq calls them";
+    timeout, connect_timeout, idle_timeout, sslmode, ca, cert, key, crl, tls_verify, accept_risk, and what libpq calls them";
 
 /// Decides whether a lock ends after a TTL or with the connection of its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -14,6 +14,7 @@ use std::{
 
 use fencepost_core::{
     clock::{Clock, Moment},
+    diagnosis::Finding,
     error::Error,
     files::Files,
     future::boxed,
@@ -55,6 +56,8 @@ pub(crate) struct Connection {
     clock: Arc<dyn Clock>,
     /// The client has checked whether the database has a second set of locks.
     compared_schemas: AtomicBool,
+    /// The result of that check, if it speaks against using our set.
+    pub(crate) second_set: OnceLock<Finding>,
     pub(crate) abandoned: AbandonedSessions,
     met_a_locked_row: Mutex<Option<Moment>>,
     /// The client can do without this connection, and must keep nobody else out with it.
@@ -107,6 +110,7 @@ impl Connection {
             primaries: Arc::default(),
             clock,
             compared_schemas: AtomicBool::new(false),
+            second_set: OnceLock::new(),
             abandoned: AbandonedSessions::default(),
             met_a_locked_row: Mutex::default(),
             is_spare: false,
@@ -253,13 +257,22 @@ impl Connection {
     /// Reads the version of the tables. The first time, it also warns of a second set of locks and of older functions.
     async fn version(&self, session: &Session) -> Result<Vec<Row>, Failure> {
         let version = session.query(Statement::Version, &[]);
-        if self.compared_schemas.swap(true, Relaxed) {
+        if self.compared_schemas.load(Relaxed) {
             return version.await;
         }
-        match tokio::join!(Schemas::read(session), version) {
-            (Ok(schemas), version) => version.inspect(|_| schemas.warn()).map_err(|failure| schemas.explain(failure)),
-            (Err(_), version) => version,
+        let (schemas, version) = tokio::join!(Schemas::read(session), version);
+        let schemas = match schemas {
+            Ok(schemas) => schemas,
+            Err(failure) if session.wire.is_closed() => return version.and(Err(failure)),
+            Err(_) => return version, // this role may not read the catalog
+        };
+        let version = version.map_err(|failure| schemas.explain(failure))?;
+        self.compared_schemas.store(true, Relaxed);
+        match schemas.risk() {
+            Some(risk) => drop(self.second_set.set(risk)),
+            None => schemas.warn(),
         }
+        Ok(version)
     }
 
     async fn dial(&self, path: Option<&str>) -> Result<Session, Failure> {

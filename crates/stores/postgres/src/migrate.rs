@@ -47,7 +47,8 @@ pub enum Migrated {
 ///
 /// # Errors
 /// Fails with [`ErrorKind::PermissionDenied`] if the role lacks these permissions, or with [`ErrorKind::Misconfigured`]
-/// if the tables have a newer version. Connecting can fail as in `Locks::open`.
+/// if the tables have a newer version, or if an application's `?schema=` would give the database a second set of locks.
+/// Connecting can fail as in `Locks::open`.
 ///
 /// # Cancel safety
 /// This call is cancel safe, because the server applies the whole change or none of it.
@@ -72,7 +73,10 @@ async fn make_and_compare(connection: &Connection, config: &PostgresConfig) -> R
 async fn make(connection: &Connection, config: &PostgresConfig) -> Result<Migrated, Failure> {
     let is_up_to_date = || async { has_current_functions(&connection.unversioned().await?).await };
     let (done, script) = match installed_version(connection, config).await? {
-        None => (Migrated::Created, statements::schema(&config.schema)),
+        None => {
+            Schemas::read(&connection.unversioned().await?).await?.allow_creation()?;
+            (Migrated::Created, statements::schema(&config.schema))
+        }
         Some(VERSION) if is_up_to_date().await? => return Ok(Migrated::UpToDate),
         Some(other) => {
             (Migrated::Upgraded, statements::upgrade(&config.schema, other).ok_or_else(|| other_version(other))?)

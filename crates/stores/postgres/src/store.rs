@@ -190,6 +190,10 @@ impl Store for PostgresStore {
         })
     }
 
+    fn known_risks(&self) -> &[Finding] {
+        self.client.connection.second_set.get().map_or(&[], std::slice::from_ref)
+    }
+
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
         Box::pin(async {
             let mut findings = diagnosis::diagnose(&self.client).await?;

@@ -14,6 +14,7 @@ use fencepost_core::{
 };
 
 const OPTIONS: &Dialect = &[
+    ("accept_risk", Ignored), // our own, which the facade reads
     // libpq
     ("application_name fallback_application_name client_encoding load_balance_hosts tcp_user_timeout", Ignored),
     ("keepalives keepalives_count keepalives_idle keepalives_interval gssdelegation gsslib krbsrvname", Ignored),

@@ -6,25 +6,44 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL"]
-async fn c3_a_second_set_of_locks_in_an_applications_schema_is_reported() {
+async fn c3_migrate_makes_no_second_set_of_locks_in_an_applications_schema() {
     let server = migrated(&[]).await;
     let url = |schema: &str| format!("{}?schema={schema}", server.url("postgres"));
-    let findings = async |schema| open(&url(schema)).await.unwrap().diagnose().await.unwrap();
-    let error = open(&url("public")).await.unwrap_err();
-    assert!(error.advice().unwrap().contains("remove `schema=public`"), "{error}");
+    server.sql("postgres", "CREATE SCHEMA shop; CREATE TABLE shop._prisma_migrations ()");
+    for schema in ["public", "shop"] {
+        for error in [crate::migrate(&url(schema)).await.unwrap_err(), open(&url(schema)).await.unwrap_err()] {
+            assert!(error.advice().unwrap().contains(&format!("remove `schema={schema}`")), "{error}");
+        }
+    }
 
-    crate::migrate(&url("shop")).await.unwrap();
-    says(&findings("shop").await, "schemas", Severity::Ok, "`fencepost`");
-    server.sql("postgres", "CREATE TABLE shop._prisma_migrations ()");
-    says(&findings("shop").await, "schemas", Severity::Risk, "do not exclude each other");
-    server.sql("postgres", "DROP SCHEMA shop CASCADE");
+    crate::migrate(&url("made_for_locks")).await.unwrap();
+    let store = open(&url("made_for_locks")).await.unwrap();
+    assert!(store.known_risks().is_empty());
+    says(&store.diagnose().await.unwrap(), "schemas", Severity::Ok, "`fencepost`");
+}
 
-    crate::migrate(&url("public")).await.unwrap();
-    for schema in ["fencepost", "public"] {
-        says(&findings(schema).await, "schemas", Severity::Risk, "do not exclude each other");
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn c3_the_only_set_of_locks_may_be_in_an_applications_schema() {
+    let server = PostgresServer::start();
+    let url = |schema: &str| format!("{}?schema={schema}", server.url("postgres"));
+    let has_risk = async |schema| !open(&url(schema)).await.unwrap().known_risks().is_empty();
+    for _ in 0..2 {
+        crate::migrate(&url("public")).await.unwrap();
     }
     take(&open(&url("public")).await.unwrap(), "x", TTL).await;
-    assert_eq!(server.value("postgres", "SELECT name FROM public.locks"), "x", "existing users keep their locks");
+    let error = crate::migrate(&server.url("postgres")).await.unwrap_err();
+    assert!(error.advice().unwrap().contains("add `schema=public`"), "{error}");
+    crate::migrate(&url("made_for_locks")).await.unwrap();
+    assert!(!has_risk("public").await);
+
+    // Older releases made the second set, and so does the printed SQL.
+    server.sql("postgres", &fencepost_postgres::script(StoreUrl::parse(&server.url("postgres")).unwrap()).unwrap());
+    assert!(has_risk("public").await && !has_risk("fencepost").await);
+    for schema in ["fencepost", "public"] {
+        let findings = open(&url(schema)).await.unwrap().diagnose().await.unwrap();
+        says(&findings, "schemas", Severity::Risk, "do not exclude each other");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,7 +19,8 @@ TOOLS["full"] |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "system
 TOOLS["full"] |= {"gpg", "HAProxy", "ip", "kazoo", "procps", "PyYAML", "script", "uWSGI"}
 TOOLS["quick"] = TOOLS["full"]
 TOOLS["rest-of-ci"] = TOOLS["full"] | {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL", "Prometheus"}
-TOOLS["all"] = TOOLS["rest-of-ci"] | {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu", "Pgpool"}
+TOOLS["all"] = TOOLS["rest-of-ci"] | {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu"}
+TOOLS["all"] |= {"Galera", "Pgpool"}
 TOOLS["all"] |= {"Kvrocks", "SeaweedFS", "Redis 8", "valgrind", "Valkey 9", "ZooKeeper 3.9"}
 
 # The quick run builds only the unit tests, and the test programs with these names.

@@ -63,10 +63,18 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
         load::connections(client).await?,
         load::snapshot(client).await?,
     ];
+    findings.extend(cluster(client).await?);
     findings.extend(keyless(client).await?);
     findings.extend(client.connection.find_several_primaries().await);
     findings.extend(unchecked_read_only(client).await?);
     Ok(findings)
+}
+
+/// Such a cluster is safe, but its nodes are not replicas, so no other finding shows them.
+async fn cluster(client: &Client) -> Result<Option<Finding>, Failure> {
+    let found = "the server is one of several primaries of Galera or Group Replication, so each statement waits for the \
+                 changes of the others, and waiters poll";
+    Ok(client.connection.session().await?.server.has_peers.then(|| Finding::ok("cluster", found)))
 }
 
 /// Reports a table without a primary key, as after `CREATE TABLE … AS SELECT`.

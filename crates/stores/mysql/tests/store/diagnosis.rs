@@ -96,6 +96,23 @@ async fn a_table_without_its_primary_key_is_reported() {
     says(&store.diagnose().await.unwrap(), "tables", Severity::Unusable, "no primary key");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB, Galera"]
+async fn the_doctor_names_a_node_of_galera() {
+    let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let server = MysqlServer::start_with(&[
+        "wsrep_on=ON",
+        "wsrep_provider=/usr/lib/galera/libgalera_smm.so",
+        "wsrep_cluster_address=gcomm://",
+        "wsrep_node_address=127.0.0.1",
+        &format!("wsrep_provider_options=gmcast.listen_addr=tcp://{address};gcache.size=8M"),
+        "binlog_format=ROW",
+    ]);
+    let store = client(&server).await;
+    take(&store, "x", TTL).await;
+    says(&store.diagnose().await.unwrap(), "cluster", Severity::Ok, "Galera");
+}
+
 on_both_servers!(the_doctor_sees_a_full_server_and_an_old_snapshot);
 
 async fn the_doctor_sees_a_full_server_and_an_old_snapshot(start: Start) {

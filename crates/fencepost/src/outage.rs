@@ -73,7 +73,7 @@ impl Outage {
 
 impl LastWarning {
     /// Returns whether it is time for another warning.
-    fn renew(&self, now: Moment) -> bool {
+    pub(crate) fn renew(&self, now: Moment) -> bool {
         let mut last = self.0.lock();
         let is_due = last.is_none_or(|last| now.since(last) >= OUTAGE_TIMEOUT);
         if is_due {

@@ -24,6 +24,8 @@ use tokio::{
     sync::{Mutex, Semaphore, watch},
 };
 
+use crate::outage::{LastWarning, OUTAGE_TIMEOUT};
+
 /// How long the client lets a request that it has given up arrive, before it undoes that request.
 pub(crate) const LATE_REQUEST: Duration = Duration::from_millis(100);
 
@@ -56,6 +58,8 @@ struct Inner {
     rejected_releases: Arc<Semaphore>,
     /// [`Cleaner::before_release`] holds a lock's mutex during its work, which delays the release of that lock.
     delays: PerLock<Mutex<()>>,
+    /// An outage fails the releases of all waiters together, so they share one warning.
+    last_warning: LastWarning,
     /// Has a receiver for each piece of pending work.
     pending: watch::Sender<()>,
 }
@@ -79,6 +83,7 @@ impl Cleaner {
             retries: Semaphore::new(AT_ONCE),
             rejected_releases: Arc::new(Semaphore::new(MAX_REJECTED)),
             delays: PerLock::default(),
+            last_warning: LastWarning::default(),
             pending: watch::Sender::new(()),
         }))
     }
@@ -100,8 +105,7 @@ impl Cleaner {
             let Err(error) = inner.release(&claim, last_request, until).await else { return };
             // `close` has warned once for all unreleased locks.
             if error.kind() != ErrorKind::Closed {
-                let lock = claim.name();
-                tracing::warn!(lock = %lock.masked(), %error, "the client could not release a lock, which can stay held until it expires or its session ends");
+                inner.log_failure(&claim, &error);
             }
 
             drop(pending);
@@ -142,6 +146,17 @@ impl Cleaner {
 }
 
 impl Inner {
+    fn log_failure(&self, claim: &Claim, error: &Error) {
+        const FAILED: &str =
+            "the client could not release a lock, which can stay held until it expires or its session ends";
+        let lock = claim.name();
+        if self.last_warning.renew(self.clock.now()) {
+            tracing::warn!(lock = %lock.masked(), %error, "{FAILED}; for the next {OUTAGE_TIMEOUT:?}, it logs further such locks at the level `info`");
+        } else {
+            tracing::info!(lock = %lock.masked(), %error, "{FAILED}");
+        }
+    }
+
     fn end_of_tries(&self, claim: &Claim) -> Moment {
         let never_expires = self.store.capabilities().grants_end_with_process();
         if never_expires { Moment::END } else { self.clock.now().after(claim.ttl.get().max(MIN_PATIENCE)) }

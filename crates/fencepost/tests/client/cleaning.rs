@@ -256,3 +256,23 @@ async fn c1_an_unanswered_claim_that_does_not_expire_is_released_after_a_long_ou
     pass(&clock, Duration::from_secs(10)).await;
     assert_eq!(locks.store().inspect(None).await.unwrap(), []);
 }
+
+#[tokio::test]
+async fn a_crowd_of_failed_releases_logs_one_warning() {
+    // The subscriber is global, because a scoped one misses the events that another test's thread has reached first.
+    let log = tempfile::NamedTempFile::new().unwrap();
+    tracing_subscriber::fmt().with_writer(log.reopen().unwrap()).with_max_level(tracing::Level::WARN).init();
+    let warnings = || std::fs::read_to_string(log.path()).unwrap().matches("one-of-a-crowd").count();
+
+    let clock = ManualClock::new();
+    let store = Store { refuses_releases: true.into(), ..Store::default() };
+    let faulty = Faulty::new("warnings", Arc::new(clock.clone()), move |call| store.fate(&call));
+    let locks = faulty.await.locks(Arc::new(clock.clone()));
+    for outage in 1..=2 {
+        for number in 0..20 {
+            drop(held(locks.lock(format!("one-of-a-crowd/{outage}/{number}")).ttl(TTL).attempt().await.unwrap()));
+        }
+        pass(&clock, Duration::from_secs(40)).await;
+        assert_eq!(warnings(), outage);
+    }
+}

@@ -1,5 +1,6 @@
 //! One client: a store, its watchdog and its cleaner, shared by all clones of a `Locks` and all its leases.
 
+pub(crate) mod busy_answers;
 pub(crate) mod cleaner;
 mod closing;
 mod ignored;
@@ -71,6 +72,7 @@ pub(crate) struct Client {
     /// Of this client's waiters far back in a lock's queue, only the one that holds this mutex watches for dead
     /// holders.
     pub(crate) lookouts: PerLock<tokio::sync::Mutex<()>>,
+    pub(crate) busy_answers: PerLock<busy_answers::BusyAnswer>,
     /// The values of [`shared`](Self::shared).
     shared: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
     pub(crate) outage_warning: LastWarning,
@@ -117,6 +119,7 @@ impl Client {
             home: Home::here(),
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
+            busy_answers: PerLock::default(),
             shared: Mutex::default(),
             outage_warning: LastWarning::default(),
             serves_other_processes: AtomicBool::new(false),

@@ -24,6 +24,7 @@ use super::LeaseOptions;
 use crate::{
     client::{
         Client,
+        busy_answers::BusyAnswer,
         cleaner::{LastRequest, PendingWork},
         late_claims::Stage,
         takeover::{place_in, release_dead, release_dead_while_waiting},
@@ -179,6 +180,8 @@ impl Acquire {
     async fn wait_for_turn(&self, claim: &Claim, busy: Contention) -> Result<Attempt<Grant>, Error> {
         // The last request still counts as unanswered: a store may repeat the claim while it waits.
         self.remember_answer(Ok(busy.clone()));
+        let shared = self.client.busy_answers.get(claim.name());
+        shared.note(claim, self.client.clock.now(), &busy);
         tokio::select! {
             biased;
             grant = self.client.store.turn(claim) => {
@@ -265,6 +268,8 @@ impl Acquire {
         let began = clock.now();
         let ahead = REFRESH_BEFORE_END.min(span / 4);
         clock.sleep_until(began.after(span - ahead)).await;
+        // From now on, the client keeps the answers to its other claims for this lock, even after those have ended.
+        let shared = self.client.busy_answers.get(self.claim().name());
         let end = clock.sleep_until(began.after(span));
         tokio::pin!(end);
         tokio::select! {
@@ -275,7 +280,15 @@ impl Acquire {
         if span < FIRST_ANSWER_WITHIN {
             self.first_answer(began.after(FIRST_ANSWER_WITHIN)).await;
         }
+        self.adopt_answer(&shared, began);
         span
+    }
+
+    /// Takes the answer to another claim, if this one has none of its own.
+    fn adopt_answer(&self, shared: &BusyAnswer, began: Moment) {
+        if let Some((at, busy)) = shared.for_claim(&self.claim(), began) {
+            self.with_progress(|progress| _ = progress.last_answer.get_or_insert((at, Ok(busy))));
+        }
     }
 
     /// Completes when the store has answered, or at `limit`.

@@ -1,4 +1,4 @@
-//! Many leases or waiters that end at the same moment do not flood the store.
+//! Many leases or waiters that end at the same moment do not flood the store, and get a true answer.
 
 use std::{
     sync::{
@@ -9,7 +9,7 @@ use std::{
 };
 
 use fencepost::{
-    Correctness, Locks,
+    Correctness, ErrorKind, Locks,
     clock::{Clock, ManualClock},
 };
 
@@ -77,4 +77,43 @@ async fn only_the_first_waiters_list_the_queue_to_watch_for_dead_holders() {
     settle().await;
     pass(&clock, SECOND * 20).await;
     assert_eq!(listings.load(Relaxed), 8);
+}
+
+/// The store never answers the second of three claims, which times out after a second.
+#[tokio::test]
+async fn c2_a_claim_without_an_answer_is_busy_only_if_the_store_has_since_queued_one_like_it() {
+    for (space, third_lock, is_third_a_reader, is_busy) in
+        [("alike", "a", false, true), ("other-lock", "b", false, false), ("other-mode", "a", true, false)]
+    {
+        let clock = ManualClock::new();
+        let other = crate::open_on(space, &clock).await;
+        let _held = (held(other.lock("a").attempt().await.unwrap()), held(other.lock("b").attempt().await.unwrap()));
+        let claims = AtomicUsize::new(0);
+        let fate = move |call: Call<'_>| match call {
+            Call::Claim(_) if claims.fetch_add(1, Relaxed) == 1 => {
+                Fate::AnsweredAfter(Box::pin(std::future::pending()))
+            }
+            _ => Fate::Answered,
+        };
+        let locks = Faulty::new(space, Arc::new(clock.clone()), fate).await.locks(Arc::new(clock.clone()));
+
+        // This answer is too old to show that the store is still there.
+        tokio::spawn(locks.lock("a").attempt());
+        pass(&clock, SECOND / 2).await;
+        let unanswered = tokio::spawn(locks.lock("a").wait(SECOND).attempt());
+        settle().await;
+        pass(&clock, SECOND / 4).await;
+        if is_third_a_reader {
+            tokio::spawn(locks.read_write(third_lock).read().attempt());
+        } else {
+            tokio::spawn(locks.lock(third_lock).attempt());
+        }
+        settle().await;
+        pass(&clock, SECOND).await;
+
+        match unanswered.await.unwrap() {
+            Ok(attempt) => assert!(is_busy && attempt.acquired().is_none(), "{space}"),
+            Err(error) => assert!(!is_busy && error.kind() == ErrorKind::Unavailable, "{space}: {error}"),
+        }
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! The general path reads the row, applies the rules of the record, and replaces the row. The fast path changes the row
 //! without a read: one statement takes a free lock, one joins the queue, and one confirms an offer. [`path_of`]
-//! chooses.
+//! chooses. A crowd of claims for one lock goes in a [batch] instead.
 
 mod granting;
 mod queueing;
@@ -12,20 +12,24 @@ use std::sync::Arc;
 use fencepost_core::{
     claim::{Claim, Claimed, Grant, Mode, Patience, Want},
     claim_path::{ClaimPath, PathChoice},
-    error::Error,
+    error::{Error, Operation},
     future::boxed,
     presence::Presence,
-    record::CONFIRM_WITHIN,
+    record::{CONFIRM_WITHIN, ClaimOutcome},
     refusal::Refusal,
 };
 
 use self::{
     granting::{Step, grant_in_one_statement, is_exclusive, of},
-    queueing::{claim_by_record, enqueue, find_place, join},
+    queueing::{claim_by_record, enqueue, find_place, join, start_waiting},
 };
 use crate::{
+    batch,
     client::Client,
-    config, failure,
+    config,
+    crowd::{Reply, Request},
+    excerpt::Excerpts,
+    failure,
     signal_lock::{Signal, SignalLock},
 };
 
@@ -89,7 +93,30 @@ async fn claim_and_signal(
     step: Step,
 ) -> Result<Claimed, Error> {
     let outcome = match path_of(claim.holding.wants(), client.choice) {
-        ClaimPath::Fast => claim_by_statements(client, claim, patience, step).await,
+        // Only readers get their offers in crowds, and any other offer is too short to wait for a batch.
+        ClaimPath::Fast if matches!(step, Step::Confirm) && claim.holding.wants()[0].mode != Mode::Shared => {
+            claim_by_statements(client, claim, patience, step).await
+        }
+        ClaimPath::Fast => {
+            let request = || Request::Claim(claim.clone(), patience);
+            match batch::enter(client, claim.name(), Operation::Claim, request).await {
+                Ok(Reply::Alone(_pass)) => claim_by_statements(client, claim, patience, step).await,
+                Ok(Reply::Claimed(ClaimOutcome::Queued(contention), seen)) => {
+                    return Ok(start_waiting(client, claim, &seen, &Excerpts::for_claim(client, claim), contention));
+                }
+                Ok(Reply::Claimed(ClaimOutcome::Granted { fence, slots }, seen)) => {
+                    client.waiters.remove(claim.owner(), claim.name());
+                    let grant = Grant::new(seen.sent, Some(claim.ttl.get()), fence);
+                    Ok(Claimed::Granted(Grant { slots: slots.into(), ..grant }))
+                }
+                Ok(Reply::Claimed(ClaimOutcome::Busy(contention), _)) => {
+                    client.waiters.remove(claim.owner(), claim.name());
+                    Ok(Claimed::Busy(contention))
+                }
+                Ok(_) => claim_in_last_line(client, claim, patience).await,
+                Err(error) => Err(error),
+            }
+        }
         ClaimPath::General => client.in_line(claim.name(), boxed(claim_by_record(client, claim, patience))).await,
     };
     if let Ok(Claimed::Granted(_)) = outcome {
@@ -140,9 +167,13 @@ async fn claim_by_statements(
         return Ok(claimed);
     }
 
+    claim_in_last_line(client, claim, patience).await
+}
+
+async fn claim_in_last_line(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     let rest = match patience {
         Patience::Queue => boxed(enqueue(client, claim)),
         Patience::Once => boxed(claim_by_record(client, claim, patience)),
     };
-    client.in_last_line(name, rest).await
+    client.in_last_line(claim.name(), rest).await
 }

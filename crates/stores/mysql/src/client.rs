@@ -17,6 +17,7 @@ use fencepost_core::{
     name::{LockName, Namespace},
     owner::Owner,
     particulars::Particulars,
+    per_lock::PerLock,
     record::{Lines, Record, Records, records::Seen},
     store::{BoxFuture, Losses},
     task::Home,
@@ -25,7 +26,9 @@ use fencepost_core::{
 use crate::{
     config::MysqlConfig,
     connection::Connection,
+    crowd::Entry,
     failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
+    gate::Gate,
     liveness_lock::LivenessLock,
     prepared::Statement,
     receipt::{Answer, column},
@@ -59,6 +62,7 @@ pub(crate) struct Client {
     pub(crate) table_lock: tokio::sync::Mutex<(Moment, bool)>,
     /// The steps of all listings.
     pub(crate) listings: Lines,
+    pub(crate) gates: PerLock<Gate<Entry>>,
     arrivals: Lines,
     changes: Lines,
     /// The changes that have met a conflict.
@@ -80,6 +84,7 @@ impl Client {
             session_grants: Mutex::default(),
             table_lock: tokio::sync::Mutex::default(),
             listings: Lines::default(),
+            gates: PerLock::default(),
             arrivals: Lines::default(),
             changes: Lines::default(),
             lines: Lines::default(),

@@ -28,18 +28,21 @@
 //! can change in any release.
 
 mod bare;
+mod batch;
 mod cells;
 mod claiming;
 mod cleanup;
 mod client;
 mod config;
 mod connection;
+mod crowd;
 mod cut;
 mod diagnosis;
 mod epoch;
 mod excerpt;
 mod failure;
 pub mod fenced;
+mod gate;
 mod idle;
 mod listener;
 mod listing;

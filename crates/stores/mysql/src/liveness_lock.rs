@@ -18,6 +18,7 @@
 
 use std::{fmt, sync::Arc};
 
+use fencepost_core::record::Record;
 use fencepost_core::{
     claim::{Claim, Claimant},
     owner::Owner,
@@ -51,4 +52,13 @@ impl fmt::Display for LivenessLock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "'fencepost {}'", self.0)
     }
+}
+
+/// Whether the record has this claim from an earlier connection.
+pub(crate) fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
+    let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
+    let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
+    all.any(|(owner, claimant)| {
+        owner == claim.owner() && LivenessLock::of(claimant) != LivenessLock::of(&claim.claimant)
+    })
 }

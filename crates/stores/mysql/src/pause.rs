@@ -25,7 +25,7 @@ const FAST_TURN: Duration = Duration::from_millis(25);
 pub(crate) struct Joined {
     at: Moment,
     server_ms: u64,
-    waiters: u32,
+    pub(crate) waiters: u32,
 }
 
 impl Joined {

@@ -1,15 +1,27 @@
 //! Releasing grants and places in the queue.
 
+use std::sync::Arc;
+
 use fencepost_core::{
     claim::{Holding, Mode, Release},
     error::{Error, Operation},
     exchange::{Delivery, Trail},
     future::boxed,
+    presence::Presence,
     record::records,
 };
 
 use self::Step::{Free, HandOver, Leave, LeaveIfJoined, LeaveReaders};
-use crate::{client::Client, excerpt::Excerpts, failure::Failure, prepared::Statement, statements, templates};
+use crate::{
+    batch,
+    client::Client,
+    crowd::{Reply, Request},
+    excerpt::Excerpts,
+    failure::Failure,
+    prepared::Statement,
+    signal_lock::{Signal, SignalLock},
+    statements, templates,
+};
 
 /// A statement that can end a claim by itself. The client tries the likeliest first.
 enum Step {
@@ -22,19 +34,43 @@ enum Step {
     LeaveReaders,
 }
 
-pub(crate) async fn release(client: &Client, holding: &Holding) -> Result<Release, Error> {
-    let outcome = remove_from_row(client, holding).await;
-    client.connection.idle.forget(holding);
-    client.wake_behind(holding);
-    outcome
-}
-
-async fn remove_from_row(client: &Client, holding: &Holding) -> Result<Release, Error> {
+pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<Release, Error> {
     let name = holding.name();
     let is_waiter = client.waiters.with(name, |lock| lock.is_ours(&holding.owner)) == Some(true);
     let has_waited = client.waiters.remove(&holding.owner, name);
     client.session_grants.lock().remove(&(holding.owner, name.clone()));
+    let _forgets = Presence::until(|| client.connection.idle.forget(holding));
 
+    // A hand-over does not wait for the crowd that it serves.
+    let signal_lock = SignalLock::of(holding);
+    let reply = if !is_waiter && client.holds_signal(signal_lock) {
+        Ok(Reply::Alone(client.gates.get(name).pass()))
+    } else {
+        batch::enter(client, name, Operation::Release, || Request::Release(holding.clone())).await
+    };
+    let outcome = match reply {
+        Ok(Reply::Alone(_pass)) => remove_from_row(client, holding, Known { is_waiter, has_waited }).await,
+        Ok(Reply::Released(release)) => {
+            client.signal(Signal::Release(signal_lock)); // the batch has woken this client's own waiters
+            return Ok(release);
+        }
+        Ok(_) => remove_from_row(client, holding, Known { is_waiter: true, has_waited }).await,
+        Err(error) => Err(error),
+    };
+    client.wake_behind(holding);
+    outcome
+}
+
+/// What the client knows of a claim that it releases.
+struct Known {
+    is_waiter: bool,
+    /// Whether the claim, or another one behind it, has waited for the lock.
+    has_waited: bool,
+}
+
+async fn remove_from_row(client: &Client, holding: &Holding, known: Known) -> Result<Release, Error> {
+    let name = holding.name();
+    let Known { is_waiter, has_waited } = known;
     let steps: &[Step] = match holding.wants()[0].mode {
         Mode::Exclusive if is_waiter => &[Leave, HandOver, Free],
         Mode::Exclusive if has_waited || client.waiters.is_awaited(name) => &[HandOver, Free, LeaveIfJoined],

@@ -15,7 +15,7 @@ use fencepost_core::{
 use crate::{
     client::Client,
     failure::{self, Failure},
-    liveness_lock::LivenessLock,
+    liveness_lock::{LivenessLock, is_of_another_session},
     prepared::Statement,
     receipt::{Window, column},
     statements, templates,
@@ -30,14 +30,6 @@ pub(super) enum Step {
 
 pub(super) fn is_exclusive(claim: &Claim) -> bool {
     claim.holding.wants()[0].mode == Mode::Exclusive
-}
-
-pub(super) fn is_of_another_session(record: &Record, claim: &Claim) -> bool {
-    let holders = record.holders.iter().map(|hold| (&hold.owner, &hold.claimant));
-    let mut all = holders.chain(record.waiters.iter().map(|place| (&place.owner, &place.claimant)));
-    all.any(|(owner, claimant)| {
-        owner == claim.owner() && LivenessLock::of(claimant) != LivenessLock::of(&claim.claimant)
-    })
 }
 
 /// Confirms by one statement the offer that a record shows. A replacement of the row could conflict until it has ended.

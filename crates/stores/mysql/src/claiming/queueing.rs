@@ -12,11 +12,13 @@ use fencepost_core::{
     },
 };
 
-use super::granting::{confirm_offer, is_exclusive, is_of_another_session, of};
+use super::granting::{confirm_offer, is_exclusive, of};
 use crate::{
     client::Client,
     excerpt::Excerpts,
-    failure, places,
+    failure,
+    liveness_lock::is_of_another_session,
+    places,
     signal_lock::{Signal, SignalLock},
     statements::{self, Version},
     templates, waiting, watcher,
@@ -141,7 +143,7 @@ pub(super) async fn claim_by_record(client: &Arc<Client>, claim: &Claim, patienc
     Ok(claimed)
 }
 
-fn start_waiting(
+pub(super) fn start_waiting(
     client: &Arc<Client>,
     claim: &Claim,
     seen: &Seen<Version>,

@@ -25,6 +25,7 @@ macro_rules! on_both_servers {
 }
 
 mod access;
+mod batches;
 mod cleanup;
 mod connections;
 mod diagnosis;

@@ -124,8 +124,12 @@ async fn w3_a_waiter_joins_by_one_write_and_only_once() {
     let store = without_timers(&server).await;
     take(&store, "x", TTL).await;
     let waiters: Vec<_> = (0..20).map(|_| claim("x", TTL)).collect();
-    join_all(waiters.iter().map(|waiter| queued(&store, waiter))).await;
-    assert_eq!(status(&server, "Com_update"), 20);
+    let (single, crowd) = waiters.split_at(4);
+    join_all(single.iter().map(|waiter| queued(&store, waiter))).await;
+    assert_eq!(status(&server, "Com_update"), 4);
+    // The first four of a crowd still go alone, and the others share one write.
+    join_all(crowd.iter().map(|waiter| queued(&store, waiter))).await;
+    assert_eq!(status(&server, "Com_update"), 4 + 4 + 1);
     for waiter in &waiters {
         queued(&store, waiter).await;
     }

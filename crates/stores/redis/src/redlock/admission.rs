@@ -9,8 +9,12 @@
 //! **Thirty-two claims run at once.** As many releases run beside them, and renewals run in four full batches at a
 //! time. Rejected: a longer limit for answers, since each dead server costs that limit; a limit that counts from when
 //! the server begins with the request, which no client can know.
+//!
+//! **The waiters for one lock join its queue sixteen at a time,** so a crowd leaves room for other locks (R1). A waiter
+//! needs two rounds, and keeps its turn for both. Otherwise the whole crowd would make its first round before any of them
+//! had an answer.
 
-use fencepost_core::batches::RenewalLimit;
+use fencepost_core::{batches::RenewalLimit, per_lock::PerLock};
 use tokio::sync::Semaphore;
 
 use crate::renewal::BATCH;
@@ -18,6 +22,8 @@ use crate::renewal::BATCH;
 /// How many claims run at once: enough to keep the servers busy at any distance, and few enough for an answer within
 /// the limit.
 const CLAIMS: usize = 32;
+/// How many of them may be waiters for the same lock.
+const JOINING: usize = 16;
 /// How many releases run at once. They do not wait behind claims, since claims wait for releases.
 const RELEASES: usize = 32;
 /// How many waiters ask one server for their places at once. They all do so after the server has lost the queue.
@@ -29,6 +35,7 @@ const RENEWALS: usize = 4;
 #[derive(Debug)]
 pub(super) struct Admission {
     pub(super) claims: Semaphore,
+    pub(super) joining: PerLock<Joining>,
     pub(super) releases: Semaphore,
     pub(super) renewals: RenewalLimit,
 }
@@ -36,6 +43,21 @@ pub(super) struct Admission {
 impl Default for Admission {
     fn default() -> Self {
         let renewals = RenewalLimit::new(RENEWALS, BATCH);
-        Self { claims: Semaphore::new(CLAIMS), releases: Semaphore::new(RELEASES), renewals }
+        Self {
+            claims: Semaphore::new(CLAIMS),
+            joining: PerLock::default(),
+            releases: Semaphore::new(RELEASES),
+            renewals,
+        }
+    }
+}
+
+/// Admits the claims that may wait for one lock.
+#[derive(Debug)]
+pub(super) struct Joining(pub(super) Semaphore);
+
+impl Default for Joining {
+    fn default() -> Self {
+        Self(Semaphore::new(JOINING))
     }
 }

@@ -52,6 +52,8 @@ fn path_of(Situation { is_fenced, holds_already }: Situation, choice: PathChoice
 /// Takes the lock, or a place in the queue.
 pub(super) async fn claim(client: &QuorumClient, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     only_exclusive(&claim.holding)?;
+    let joining = (patience == Patience::Queue).then(|| client.admission.joining.get(claim.name()));
+    let _turn = if let Some(joining) = &joining { joining.0.acquire().await.ok() } else { None };
     let mut rounds = 1;
     loop {
         match try_round(client, claim, patience).await? {

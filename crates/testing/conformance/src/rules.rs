@@ -7,6 +7,7 @@ pub mod basics;
 pub mod batching;
 pub mod cancellation;
 pub mod cells;
+pub mod crowded_clients;
 pub mod crowded_holders;
 pub mod elections;
 pub mod errors;

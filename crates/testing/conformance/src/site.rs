@@ -57,6 +57,12 @@ pub trait Site: Opens + Send + Sync + 'static {
         100
     }
 
+    /// Whether a client still gets its answers in time while hundreds of its callers wait for one lock. If not, the
+    /// store only promises that the client keeps its leases.
+    fn is_prompt_in_a_crowd(&self) -> bool {
+        true
+    }
+
     /// How much longer than its TTL a lease can last, as the store's documentation states it.
     fn expiry_lag(&self) -> Duration {
         Duration::ZERO

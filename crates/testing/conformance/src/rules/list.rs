@@ -124,6 +124,10 @@ rules! { $
         w1_a_change_of_a_cell_is_told: Store;
         a_cell_holds_as_much_as_it_says: Store;
     }
+    crowded_clients {
+        r1_a_crowd_at_one_lock_harms_no_other: Store, Slow, Alone;
+        r1_an_impatient_crowd_at_one_lock_harms_no_other: Load, Disturbs, Alone;
+    }
     crowded_holders {
         r1_waiters_cost_no_holder_its_lease: Store, Slow, SlowFlushes, Busy;
         r1_hundreds_of_waiters_cost_no_holder_its_lease: Load, Disturbs, SlowFlushes, Alone;

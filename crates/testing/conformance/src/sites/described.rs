@@ -32,6 +32,8 @@ impl<S: StoreServer + 'static> DescribedSite<S> {
 impl<S: StoreServer + 'static> Hosted for DescribedSite<S> {
     type Servers = S;
 
+    const IS_ON_ENGINE: bool = true;
+
     fn tenancy(&self) -> &Tenancy<S> {
         &self.server
     }

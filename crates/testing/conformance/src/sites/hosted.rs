@@ -16,6 +16,9 @@ use crate::{
 pub(super) trait Hosted: Send + Sync + 'static {
     type Servers: Servers;
 
+    /// Whether the store is built on the generic engine.
+    const IS_ON_ENGINE: bool = false;
+
     fn tenancy(&self) -> &Tenancy<Self::Servers>;
 
     fn change(&self, how: Tampering<'_>) -> impl Future<Output = Verdict> + Send;
@@ -58,6 +61,10 @@ impl<H: Hosted> Site for H {
 
     fn crowd(&self) -> u64 {
         self.tenancy().set_up.crowd
+    }
+
+    fn is_prompt_in_a_crowd(&self) -> bool {
+        !H::IS_ON_ENGINE
     }
 
     fn expiry_lag(&self) -> Duration {

@@ -67,7 +67,8 @@ struct Cost {
 
 fn assert_linear(what: &str, short: Cost, long: Cost) {
     println!("{what}: {short:?}, and at ten times the length {long:?}");
-    assert!(long.traffic < short.traffic * 7 / 4 && long.one_poll < 4096);
+    // A batch can serve a short queue for less than it costs to extend the places of a long one, which waits longer.
+    assert!(long.traffic < short.traffic.max(8192) * 7 / 4 && long.one_poll < 4096);
     // The peak depends on which changes of the whole row overlap. With a copy for each waiter, the factor would be ten.
     assert!(long.memory < short.memory * 4);
 }

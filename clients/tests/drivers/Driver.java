@@ -167,6 +167,8 @@ final class Driver extends Thread {
                 }));
             case "task":
                 return resultOf(locks.withLock(name, options, this::onAnotherThread));
+            case "crowd":
+                return Long.toString(crowd(locks, name, options));
             case "cancelMany":
                 return Integer.toString(cancelMany(locks, name, options));
             default:
@@ -192,7 +194,7 @@ final class Driver extends Thread {
         return task;
     }
 
-    private static String resultOf(Future<String> future) {
+    private static <T> T resultOf(Future<T> future) {
         try {
             return future.get();
         } catch (ExecutionException error) {
@@ -209,6 +211,35 @@ final class Driver extends Thread {
             return "stopped";
         }
         return "";
+    }
+
+    private static long crowd(Fencepost locks, String name, Options options) throws InterruptedException {
+        try (Lease other = locks.lock("other", options)) {
+            List<Future<Long>> callers = new ArrayList<>();
+            for (int number = 0; number < 200; number++) {
+                FutureTask<Long> caller = new FutureTask<>(
+                        () -> Math.max(untilBusy(locks, name, options), untilBusy(locks, name, options)));
+                new Thread(caller).start();
+                callers.add(caller);
+            }
+            while (!callers.stream().allMatch(Future::isDone)) {
+                try (Lease free = locks.lock("free", options)) {
+                    Thread.sleep(100);
+                }
+            }
+            other.check();
+            return callers.stream().mapToLong(Driver::resultOf).max().orElseThrow();
+        }
+    }
+
+    /** Returns the milliseconds until the client reports that the lock is busy. */
+    private static long untilBusy(Fencepost locks, String name, Options options) throws InterruptedException {
+        long began = System.currentTimeMillis();
+        try (Lease lease = locks.lock(name, options)) {
+            throw new IllegalStateException("a caller got the lock");
+        } catch (BusyException busy) {
+            return System.currentTimeMillis() - began;
+        }
     }
 
     /** Two callers compete for each lock. */

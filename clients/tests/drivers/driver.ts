@@ -1,11 +1,12 @@
 // Makes the calls of ../src/protocol.ts with the installed package.
 
+import assert from "node:assert/strict";
 import { EventEmitter, on } from "node:events";
 import { readFileSync } from "node:fs";
 import { Agent } from "node:https";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Fencepost, FencepostError, type Leadership, type Lease, type Run } from "fencepost";
+import { BusyError, Fencepost, FencepostError, type Leadership, type Lease, type Run } from "fencepost";
 import type { Command, Event, Start, Step } from "../src/protocol.js";
 
 type Report = (event: Event["event"], fields?: object) => void;
@@ -85,6 +86,8 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       return locks.lead(name, options, work).then(() => "stopped");
     case "schedule":
       return locks.schedule(name, { cron: "", ...options }, work).then(() => "stopped");
+    case "crowd":
+      return `${await crowd(locks, start)}`;
     case "cancelMany":
       return `${await cancelMany(locks, start)}`;
   }
@@ -115,6 +118,28 @@ function unconvertible(kind: string): unknown {
   const cycle: unknown[] = [];
   cycle.push(cycle);
   return { cycle, number: 1n, class: { toJSON: () => JSON.parse("") } }[kind];
+}
+
+async function crowd(locks: Fencepost, { name, options }: Start): Promise<number> {
+  await using other = await locks.lock("other", options);
+  let longest = 0;
+  let waiting = 200;
+  const askTwice = async () => {
+    for (const _ of [1, 2]) {
+      const began = Date.now();
+      await locks.lock(name, options).then(
+        () => assert.fail("a caller got the lock"),
+        (error) => assert(error instanceof BusyError, error),
+      );
+      longest = Math.max(longest, Date.now() - began);
+    }
+  };
+  const useFreeLock = async () => {
+    while (waiting > 0) await locks.withLock("free", options, () => sleep(100));
+  };
+  await Promise.all([...Array.from({ length: waiting }, () => askTwice().finally(() => waiting--)), useFreeLock()]);
+  other.check();
+  return longest;
 }
 
 /** Two callers compete for each lock. */

@@ -1,6 +1,7 @@
 import { after, describe, it } from "node:test";
 import { CANCELLING } from "./cancelling.js";
 import type { Cases } from "./case.js";
+import { CROWDS } from "./crowds.js";
 import { DEPLOYMENTS } from "./deployments.js";
 import { Driver, LANGUAGES, type Language } from "./driver.js";
 import { ENDINGS } from "./endings.js";
@@ -53,4 +54,5 @@ describe("both clients", () => {
   describe("cases that keep the machine busy", { concurrency: 3 }, () =>
     define({ ...MANUAL, ...PASSWORDS, ...CANCELLING }),
   );
+  describe("cases that need the machine for themselves", () => define(CROWDS));
 });

@@ -38,7 +38,8 @@ export interface Target {
  * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
  * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside
  * the one before, and works inside the last. The name "linger" makes a block go on for 3 s after the next one.
- * `onceInOnce` calls `once` inside the work of the key "outer".
+ * `onceInOnce` calls `once` inside the work of the key "outer". `crowd` holds another lock while 200 callers ask twice
+ * for a busy one and a further caller uses a free one. It returns the longest wait of the crowd, in milliseconds.
  */
 export interface Start extends Target {
   do:
@@ -57,6 +58,7 @@ export interface Start extends Target {
     | "schedule"
     | "future"
     | "task"
+    | "crowd"
     | "cancelMany";
   name: string;
   options: Options;

@@ -45,6 +45,22 @@ export async function relay(
   return { url: `http://127.0.0.1:${(server.address() as AddressInfo).port}`, token: TOKEN };
 }
 
+/** Returns a port that leads to `server`, and delays each of its replies. */
+export async function distant(test: TestContext, server: Server, delayMs: number): Promise<number> {
+  const listener = createServer({ noDelay: true }, (client) => {
+    const upstream = connect({ port: server.port, host: "127.0.0.1", noDelay: true });
+    client.pipe(upstream).on("data", (reply) => setTimeout(() => client.write(reply), delayMs));
+    const close = () => {
+      client.destroy();
+      upstream.destroy();
+    };
+    for (const socket of [client, upstream]) socket.on("error", close).on("close", close);
+  });
+  test.after(() => listener.close());
+  await once(listener.listen(0, "127.0.0.1"), "listening");
+  return (listener.address() as AddressInfo).port;
+}
+
 /** Applies `fault` to the first reply to `operation`, and delivers all others. */
 export function atFirst(operation: string, fault: Fault): Fault {
   let seen = 0;

@@ -5,7 +5,7 @@ import { type ChildProcess, execFile, type SpawnOptionsWithoutStdio, spawn } fro
 import { once } from "node:events";
 import { chownSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { tmpdir, userInfo } from "node:os";
 import { resolve } from "node:path";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -118,6 +118,20 @@ export class Servers {
       run(`${programs}/pg_isready`, ["-h", "127.0.0.1", "-p", `${port}`]).then(Boolean, () => false);
     await eventually(isReady);
     return Object.assign(server, { url: `postgresql://127.0.0.1:${port}/postgres?user=tests` });
+  }
+
+  async mariadb(): Promise<Server> {
+    const data = mkdtempSync(`${this.folder}/mariadb-`);
+    const common = ["--no-defaults", `--datadir=${data}`, "--innodb-log-file-size=8M", `--user=${userInfo().username}`];
+    // A server that starts deletes the temporary tables that other servers have in its temporary directory.
+    const env = { ...process.env, TMPDIR: this.folder };
+    await run("mariadb-install-db", [...common, "--auth-root-authentication-method=normal"], { env });
+    const port = await freePort();
+    const args = [...common, "--bind-address=127.0.0.1", `--port=${port}`, `--socket=${data}/socket`];
+    const server = await this.#start(port, "mariadbd", args, { env });
+    const url = `mysql://root@127.0.0.1:${port}/test`;
+    await run(process.env.FENCEPOST ?? "fencepost", ["--store", url, "migrate"]);
+    return Object.assign(server, { url });
   }
 
   async service(store: string): Promise<Server> {

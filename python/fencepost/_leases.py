@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 
 from fencepost import _native, _os
 from fencepost._callers import EXCLUSIVE, Caller, Share, current_caller, has_ended, running
-from fencepost._holds import Hold, refuse_blocked_holder, refuse_deadlock
+from fencepost._holds import Hold, holds_of, refuse_blocked_holder, refuse_deadlock
 from fencepost._masking import masked
 from fencepost._options import Options
 from fencepost._transactions import TransactionGuard, refuse_atomic_block
@@ -298,6 +298,12 @@ class BaseLock(Generic[Held]):
             raise Invalid(
                 "another thread or task has acquired this request, so nothing was released; to release the lock "
                 "from here, call `release()` on the lease that `acquire()` has returned",
+                lock=self._names[0],
+            )
+        if self._names and self._share.mode == "exclusive" and holds_of(current_caller(), self._client, self._names[0]):
+            raise Invalid(
+                "this lock was not taken by `acquire()` on this request, so it is still held; keep the request or the "
+                "lease, as in `lease = locks.lock(name).acquire()`, and call `release()` on that",
                 lock=self._names[0],
             )
         return None

@@ -47,10 +47,11 @@ def refuse_atomic_block(name: str) -> None:
     """Raise if this thread is inside an `atomic` block of Django, other than those that a `TestCase` rolls back."""
     for connection in _django_connections.of_this_thread():
         if not all(block._from_testcase for block in getattr(connection, "atomic_blocks", ())):
+            using = "" if connection.alias == "default" else f'(using="{connection.alias}")'
             raise Invalid(
                 f"{name!r} would end before Django commits the open transaction, so others could act on rows that "
                 "are not committed; put `atomic` inside it, and with ATOMIC_REQUESTS, mark the view "
-                f"`@transaction.non_atomic_requests`; {_UNLESS_NO_ROWS}",
+                f"`@transaction.non_atomic_requests{using}`; {_UNLESS_NO_ROWS}",
                 lock=name,
             )
 

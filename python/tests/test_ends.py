@@ -44,6 +44,13 @@ def test_acquire_keeps_its_lock_until_the_release(locks: Any) -> None:
     assert [state.name for state in done(locks.states())] == ["for life"]
 
 
+def test_a_release_through_another_request_is_refused(fencepost_store: MemoryStore) -> None:
+    lease = fencepost_store.locks.lock("a").acquire()
+    with pytest.raises(fencepost.Invalid, match="still held"):
+        fencepost_store.locks.lock("a").release()
+    assert lease.release()
+
+
 def test_leases_that_end_by_themselves_do_not_pile_up(fencepost_store: MemoryStore) -> None:
     for number in range(500):
         fencepost_store.locks.lock(str(number), max_hold=1).acquire()

@@ -40,18 +40,18 @@ pub(crate) async fn acquire(
     let names = &wanted.names[..];
     let mode = wanted.mode();
     let acquiring = AnyRequest::of(locks, names, mode).attempt(options(lease_flags, wait_timeout));
-    await_with_warnings(global, locks, names, mode, wait_timeout, acquiring).await
+    await_unless_nested(global, locks, names, mode, wait_timeout, acquiring).await
 }
 
 /// The result of `acquiring` within the wait timeout. Fails if this process would wait for itself forever.
-pub(crate) async fn await_with_warnings<L>(
+pub(crate) async fn await_unless_nested<T>(
     global: &Global,
     locks: &Locks<Efficiency>,
     names: &[LockName],
     mode: Mode,
     wait_timeout: WaitTimeout,
-    acquiring: impl Future<Output = Result<Attempt<L>, Error>>,
-) -> Result<Attempt<L>, Error> {
+    acquiring: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
     tokio::pin!(acquiring);
     let acquiring = async {
         tokio::select! {

@@ -132,7 +132,7 @@ impl Candidate<'_> {
         self.report.waits();
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
         let acquiring = campaign.with(request::options(lease_flags, wait_timeout)).attempt();
-        let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
+        let acquiring = request::await_unless_nested(global, locks, names, *mode, wait_timeout, acquiring);
         let acquiring = LongWait::new(global, locks, names).beside(acquiring);
         let attempt = self.supervisor.unless_interrupted(acquiring).await;
         let waited_ms = Some(exit::millis(wait_timeout.spent()));

@@ -18,6 +18,7 @@ use fencepost::{
     Efficiency, ErrorKind, LockName, Ttl,
     any::AnyWatcher,
     cell::MAX_CELL_BYTES,
+    claim::Mode,
     claim::Release,
     clock::{BootClock, Clock},
     once::{Begun, Kept, NotKept, OnceGuard, Refusal},
@@ -150,7 +151,10 @@ impl Invocation<'_> {
         let once = if self.args.again { once.again() } else { once };
         let once = once.with(request::options(&self.args.lease_flags, self.wait_timeout));
         let LockedCommand { global, names, .. } = &self.supervisor.locked;
-        let beginning = LongWait::new(global, &locks, names).beside(self.wait_timeout.bound(once.begin::<Printed>()));
+        let beginning = once.begin::<Printed>();
+        let beginning =
+            request::await_unless_nested(global, &locks, names, Mode::Exclusive, self.wait_timeout, beginning);
+        let beginning = LongWait::new(global, &locks, names).beside(beginning);
         let begun = self.supervisor.unless_interrupted(beginning).await;
         let waited = self.wait_timeout.spent();
         if matches!(begun, Ok(Ok(Begun::Refused(_)) | Err(_)) | Err(_)) {

@@ -13,10 +13,10 @@ use crate::{
     acquiring::{
         connection,
         detached::{GrantArguments, held, holding, lost, not_held},
+        outer,
     },
     arguments::{Global, values::ttl},
     output::{display, exit::Ending},
-    running::guardian,
     runtime,
 };
 
@@ -95,5 +95,5 @@ fn refuse_unless_ours_to_renew(locks: &Locks, grant: &GrantArguments, holder: &H
 /// Whether `renew` may shorten the lease: only with `--ttl`, and never inside a `fencepost run` that holds the lock.
 /// A renewer or `fencepost run` would not notice the shorter lease, and would continue after its end (T1).
 fn may_shorten(args: &Renew) -> bool {
-    args.ttl.is_some() && !guardian::outer_locks().iter().any(|name| name == args.grant.name.as_str())
+    args.ttl.is_some() && !outer::locks().iter().any(|name| name == args.grant.name.as_str())
 }

@@ -233,7 +233,7 @@ impl Invocation<'_> {
                 Wait::Forever => None,
             });
             let acquiring = locks.lock(names[0].as_str()).with(request::options(lease_flags, wait_timeout)).attempt();
-            let acquiring = request::await_with_warnings(global, locks, names, *mode, wait_timeout, acquiring);
+            let acquiring = request::await_unless_nested(global, locks, names, *mode, wait_timeout, acquiring);
             LongWait::new(global, locks, names).usual_since(Some(tick_began)).beside(acquiring)
         };
 

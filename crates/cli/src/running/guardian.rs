@@ -63,7 +63,6 @@ use self::{
     release::Unreleased,
     tripwire::Tripwire,
 };
-pub(crate) use crate::acquiring::outer::locks as outer_locks;
 use crate::{
     os::{
         self, Change, Timer, signals,

@@ -69,6 +69,8 @@ fn o4_a_command_that_would_wait_for_its_own_lock_forever_is_refused() {
         let finished = world.shell(&format!("$FENCEPOST run {outer} -- $FENCEPOST {inner}")).with_code(code);
         assert!(code != 64 || finished.stderr.contains("waits for itself"), "{inner}: {}", finished.stderr);
     }
+    let finished = world.shell("$FENCEPOST once key -- $FENCEPOST once key -- true").with_code(64);
+    assert!(finished.stderr.contains("waits for itself"), "{}", finished.stderr);
 }
 
 /// The inner reader queues behind a writer that waits for the outer one.

@@ -283,7 +283,6 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
             let message = "this program has released the lease, or is releasing it";
             return Err(self.held.error(ErrorKind::Closed, Operation::Run, message).not_applied());
         }
-        self.held.state.note_use();
         self.held.check()
     }
 

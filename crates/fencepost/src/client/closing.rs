@@ -5,7 +5,8 @@
 //! **Closing never frees a lock under running work.** Other tasks and threads get time to finish. After that they learn
 //! of a loss, but each lock stays held until its guard is gone or its lease expires. The connections stay open for that
 //! long too, since some stores free all locks with them. Only the caller's own leases are released at once, because it
-//! cannot wait for itself. Rejected: waiting without a limit, with which one hung task would block the shutdown.
+//! cannot wait for itself. A lease belongs to whoever has acquired it or checked it last, since a move is invisible.
+//! Rejected: waiting without a limit, with which one hung task would block the shutdown.
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

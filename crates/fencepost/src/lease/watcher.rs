@@ -49,6 +49,7 @@ impl LeaseWatcher {
     /// Fails with [`ErrorKind::Lost`], which carries the reason. That is [`LossReason::Closed`] if the lease was
     /// dropped or its release has begun.
     pub fn check(&self) -> Result<(), Error> {
+        self.state.note_use();
         if self.state.deadline().is_some_and(|deadline| self.client.clock.now() >= deadline) {
             self.client.watchdog.check_deadline(self.state.claim.owner());
         }

@@ -74,6 +74,22 @@ async fn work_that_takes_too_long_keeps_its_lock_until_it_ends_or_the_lease_expi
 }
 
 #[tokio::test]
+async fn work_that_checks_a_watcher_in_another_thread_keeps_the_callers_lease() {
+    let clock = ManualClock::new();
+    let [locks, observer] = [open_on("closing-watcher", &clock).await, open_on("closing-watcher", &clock).await];
+    let lease = locks.lock("a").await.unwrap();
+    let watcher = lease.watcher();
+    std::thread::spawn(move || watcher.check().unwrap()).join().unwrap();
+    let meanwhile = async {
+        pass(&clock, 1).await;
+        assert!(is_held(&observer).await);
+        drop(lease);
+    };
+    tokio::join!(locks.close(), meanwhile);
+    assert!(!is_held(&observer).await);
+}
+
+#[tokio::test]
 async fn the_callers_own_lease_and_a_leader_do_not_delay_it() {
     let clock = ManualClock::new();
     let [locks, observer] = [open_on("closing-own", &clock).await, open_on("closing-own", &clock).await];

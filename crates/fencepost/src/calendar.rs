@@ -256,6 +256,9 @@ fn read(expression: &str) -> Result<(String, Cron), Error> {
     let translated = |_: String| standard(&Vec::from_iter(dialect::translate(&fields)?.iter().map(String::as_str)));
     standard(&fields).or_else(translated).map_err(|why: String| {
         let error = invalid(format!("the schedule {:?} is not valid: {why}", fields.join(" ")));
+        if fields.last().is_some_and(|last| Zone::named(last).is_ok()) {
+            return error.advise("give the time zone separately, in the CLI with --time-zone");
+        }
         // For a name or for another dialect, the reason already says what to write.
         if fields.len() == 1 && fields[0].starts_with('@') || dialect::translate(&fields).is_err() {
             return error;

@@ -161,6 +161,14 @@ fn a_step_that_is_larger_than_its_field_keeps_its_ticks_and_warns() {
 }
 
 #[test]
+fn a_zone_after_the_fields_gets_advice() {
+    for expression in ["0 0 * * * UTC", "0 0 0 * * * Europe/Berlin"] {
+        let error = Schedule::new(expression, "UTC").unwrap_err();
+        assert!(error.to_string().contains("--time-zone"), "{error}");
+    }
+}
+
+#[test]
 fn a_bad_schedule_says_what_is_wrong() {
     for (expression, zone, message) in [
         ("", "UTC", "it needs 5 fields, and has 0"),

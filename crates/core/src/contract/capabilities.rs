@@ -102,7 +102,7 @@ pub struct Capabilities {
     #[serde(skip)]
     pub in_process: bool,
     /// Whether a part of a lost grant can remain and keep others out, as during a move between two stores. The client
-    /// then releases every grant that it loses.
+    /// then leaves that part held until the work has stopped.
     #[serde(skip)]
     pub partial_losses: bool,
     /// By how much [`Holder::expires_in`](crate::claim::Holder::expires_in) can be too long because the server rounds

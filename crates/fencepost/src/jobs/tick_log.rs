@@ -76,8 +76,8 @@ pub(crate) struct Entry {
     pub(crate) grant: GrantId,
     pub(crate) end: Option<End>,
     /// Rises with each attempt that begins, whatever its tick is. Older entries lack it.
-    #[serde(default)]
-    pub(crate) serial: u64,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) serial: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -204,9 +204,9 @@ impl TickLog {
 
     pub(crate) fn begin(&mut self, entry: Entry) {
         let mut dropped = self.dropped();
-        let serial = self.ticks.iter().map(|known| known.serial).max().unwrap_or(0).saturating_add(1);
+        let serial = self.ticks.iter().filter_map(|known| known.serial).max().unwrap_or(0).saturating_add(1);
         self.ticks.retain(|known| known.tick_unix_ms != entry.tick_unix_ms);
-        self.ticks.push(Entry { serial, ..entry });
+        self.ticks.push(Entry { serial: Some(serial), ..entry });
         self.ticks.sort_by_key(|entry| Reverse(entry.tick_unix_ms));
 
         // The search leaves out the highest tick, and prefers the lowest among entries without a serial.

@@ -45,7 +45,7 @@ impl Settings {
             by: Claimant { labels: Vec::new(), ..by },
             grant,
             end: None,
-            serial: 0,
+            serial: None,
         }
     }
 

@@ -78,7 +78,7 @@ impl TickLog {
             by: Claimant { labels, ..pause.by.clone() },
             grant: GrantId::of_process(&pause.by),
             end: None,
-            serial: 0,
+            serial: None,
         });
     }
 

@@ -9,7 +9,7 @@ use std::{collections::HashMap, io, path::Path};
 
 use axum::extract::FromRequestParts;
 use fencepost_core::files::{Files, read_text};
-use http::{HeaderMap, header, request::Parts};
+use http::{HeaderMap, HeaderName, header, request::Parts};
 use sha2::{Digest, Sha256};
 
 use crate::problem::{FORBIDDEN, Problem, UNAUTHORIZED};
@@ -121,6 +121,13 @@ fn digest(token: &str) -> [u8; 32] {
 
 pub(crate) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers.get(name).and_then(|value| value.to_str().ok())
+}
+
+/// Whether a proxy has shown itself in the headers.
+pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
+    let is_of_proxy =
+        |name| matches!(name, "forwarded" | "via" | "x-real-ip") || str::starts_with(name, "x-forwarded-");
+    headers.keys().map(HeaderName::as_str).any(is_of_proxy)
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for Access {

@@ -14,11 +14,11 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use fencepost_core::secret::masked;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, header, uri::Authority};
+use http::{HeaderValue, Method, header, uri::Authority};
 
 use crate::{
     app::App,
-    auth::{Access, header_text},
+    auth::{Access, header_text, is_forwarded},
     config::Listen,
     connection::Peer,
     problem::{FORBIDDEN, Problem},
@@ -65,13 +65,6 @@ fn access(app: &App, request: &Request) -> Result<Access, Problem> {
 /// Whether a page needs no token.
 pub(crate) fn is_open(path: &str) -> bool {
     OPEN.contains(&path) || path.starts_with("/problems/")
-}
-
-/// Whether a proxy has shown itself in the headers.
-pub(crate) fn is_forwarded(headers: &HeaderMap) -> bool {
-    let is_of_proxy =
-        |name| matches!(name, "forwarded" | "via" | "x-real-ip") || str::starts_with(name, "x-forwarded-");
-    headers.keys().map(HeaderName::as_str).any(is_of_proxy)
 }
 
 fn check_user(request: &Request) -> Result<(), Problem> {

@@ -15,7 +15,7 @@ use fencepost_core::secret::masked;
 use http::{HeaderValue, Request, Version};
 use percent_encoding::percent_decode_str;
 
-use crate::{guard, names::NamedPath};
+use crate::{auth, names::NamedPath};
 
 /// The response header that carries the warning.
 pub(crate) const HEADER: &str = "fencepost-warning";
@@ -41,7 +41,7 @@ impl Warnings {
     pub(crate) fn check_request<B>(&self, request: &Request<B>) -> Option<HeaderValue> {
         let sent = NamedPath::of(request)?.name;
         // By default, nginx sends no header of its own, but speaks HTTP/1.0.
-        let is_forwarded = || request.version() == Version::HTTP_10 || guard::is_forwarded(request.headers());
+        let is_forwarded = || request.version() == Version::HTTP_10 || auth::is_forwarded(request.headers());
         let may_be_changed = sent.contains(":/") || (sent.contains('/') && is_forwarded());
         if !may_be_changed && !is_fragile(&percent_decode_str(sent).decode_utf8_lossy()) {
             return None;

@@ -220,7 +220,7 @@ impl Run<'_> {
             biased;
             outcome = &mut running => return outcome,
             _ = self.line.host.stop.wait() => supervisor.stop_command(),
-            () = shutdown::may_end(self.line, supervisor, self.tick_unix_ms) => supervisor.stop_command(),
+            () = shutdown::may_end(self.line.host, &self.line.entry, supervisor, self.tick_unix_ms) => supervisor.stop_command(),
         }
         let had_the_lease = self.lease.check().is_ok();
         match running.await {

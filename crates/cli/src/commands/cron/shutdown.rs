@@ -5,7 +5,7 @@ use std::time::Duration;
 use fencepost::clock::{self, BootClock, wall_unix_ms};
 use tracing::Level;
 
-use super::line::Line;
+use super::{crontab::Entry, host::Host};
 use crate::running::{background::Programs, supervisor::Supervisor};
 
 /// How long a stopped run and the start of its next attempt may take. A later tick would take that attempt's place.
@@ -14,24 +14,24 @@ const READ_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Completes once the host is handing its runs over, and this one would be repeated or has only daemons left.
-pub(super) async fn may_end(line: &Line<'_>, supervisor: &Supervisor<'_>, tick_unix_ms: u64) {
-    line.host.hand_over.wait().await;
+pub(super) async fn may_end(host: &Host<'_>, entry: &Entry, supervisor: &Supervisor<'_>, tick_unix_ms: u64) {
+    host.hand_over.wait().await;
     // The shell's exit settles the tick, so nobody repeats the work that it has left in the background.
-    if would_be_repeated(line, tick_unix_ms).await && !supervisor.lingers_after.initialized() {
+    if would_be_repeated(host, entry, tick_unix_ms).await && !supervisor.lingers_after.initialized() {
         return;
     }
 
     let has_work = || supervisor.background.borrow().as_ref().is_none_or(Programs::have_work);
     if has_work() {
         let message = "nobody would repeat this run, so the host waits for it; send the signal again to stop it";
-        line.host.log(&line.entry.launch.name, Level::INFO, message);
+        host.log(&entry.launch.name, Level::INFO, message);
     }
     while has_work() {
         clock::sleep(&BootClock, LOOK_EVERY).await;
     }
 }
 
-async fn would_be_repeated(Line { host, entry, .. }: &Line<'_>, tick_unix_ms: u64) -> bool {
+async fn would_be_repeated(host: &Host<'_>, entry: &Entry, tick_unix_ms: u64) -> bool {
     let now = wall_unix_ms(&BootClock);
     let current = host.compared.borrow().entries.get(&entry.launch.name).cloned();
     let is_repeatable = current.is_some_and(|current| current.attempts() > 1 && current.has_schedule_of(entry));

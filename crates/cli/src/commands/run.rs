@@ -241,7 +241,7 @@ impl Invocation<'_> {
             TickBegun::Ours { lease, turn, acquired_at } => {
                 Ok(Acquired { held: lease.into(), at: acquired_at, timing: Timing::Schedule(turn) })
             }
-            TickBegun::Skipped(skipped) => Err(schedule::not_due(&skipped, command_flags.busy_code)),
+            TickBegun::Skipped(skipped) => Err(self.run.on_schedule.not_due(&skipped, command_flags.busy_code)),
             TickBegun::Busy { contention, tick_has_begun: true }
                 if lease_flags.wait.is_some() && self.run.on_schedule.attempts() > 1 =>
             {

@@ -66,6 +66,15 @@ fn a_host_that_is_paused_beyond_its_ttl_in_the_retry_pause_queues_again() {
 }
 
 #[test]
+fn a_tick_before_a_change_of_the_schedule_does_not_count_as_lost() {
+    let world = World::new();
+    for (schedule, output) in [("* * * * *", "ran\n"), (&daily().0, "")] {
+        let flags = ["--schedule", schedule, "--time-zone=UTC", "--allowed-delay=1d", "--busy-code=0"];
+        assert_eq!(world.run(&flags, "a", "echo ran").ended().with_code(0).stdout, output);
+    }
+}
+
+#[test]
 fn forget_job_during_a_run_does_not_repeat_the_tick() {
     let world = World::new();
     let (schedule, _) = daily();

@@ -167,14 +167,17 @@ impl OnSchedule {
     fn retry_pause(&self) -> Duration {
         self.retry_pause.unwrap_or(DEFAULT_RETRY_PAUSE)
     }
-}
 
-pub(super) fn not_due(skipped: &Skipped, busy_code: u8) -> Ending {
-    let message = display::harmless(&format!("not due: {skipped}"));
-    if skipped.reason == SkipReason::Superseded {
-        return Ending::coded("not_due", exit::OVERDUE).saying(message); // the tick is lost
+    pub(super) fn not_due(&self, skipped: &Skipped, busy_code: u8) -> Ending {
+        let message = display::harmless(&format!("not due: {skipped}"));
+        // A later tick that is not ours only shows that the schedule was changed.
+        let next = self.schedule().ok().flatten().and_then(|schedule| schedule.next_tick(skipped.tick_unix_ms));
+        let has_next_come = next.is_some_and(|next| next <= wall_unix_ms(&BootClock) + EARLY_MS);
+        if skipped.reason == SkipReason::Superseded && has_next_come {
+            return Ending::coded("not_due", exit::OVERDUE).saying(message); // the tick is lost
+        }
+        // With the exit code 0, silence would pass a failed tick off as a success.
+        let usual = busy_code != 0 || skipped.reason != SkipReason::Failed;
+        Ending { usual, ..Ending::coded("not_due", busy_code).saying(message) }
     }
-    // With the exit code 0, silence would pass a failed tick off as a success.
-    let usual = busy_code != 0 || skipped.reason != SkipReason::Failed;
-    Ending { usual, ..Ending::coded("not_due", busy_code).saying(message) }
 }

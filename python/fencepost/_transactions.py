@@ -27,7 +27,8 @@ from fencepost.errors import Invalid
 
 _UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
 _WRITE = re.compile(
-    r"\s*(?:/\*.*?\*/\s*)?(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH\b.*\b(?:INSERT INTO|DELETE FROM|SET))\b",
+    r"\s*(?:(?:/\*(?:(?!\*/).)*\*/|--[^\n]*\n)\s*)*"  # comments
+    r"(?:INSERT|UPDATE|DELETE|MERGE|REPLACE|WITH\b.*\b(?:INSERT INTO|DELETE FROM|SET))\b",
     re.IGNORECASE | re.DOTALL,
 )
 

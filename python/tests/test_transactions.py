@@ -118,6 +118,7 @@ def test_work_fails_if_it_leaves_its_writes_uncommitted(
 
 CHANGES: dict[str, Callable[[Session, Order], object]] = {
     "statement": lambda session, _: session.execute(sa.text("/* a comment */ update orders set total = total + 1")),
+    "commented": lambda session, _: session.execute(sa.text("-- one\n/* two */ update orders set total = total + 1")),
     "flushed": lambda session, _: session.add(Order(id=43, total=0)) or session.flush(),  # type: ignore[func-returns-value]
     "added": lambda session, _: session.add(Order(id=43, total=0)),
     "changed": lambda _, order: setattr(order, "total", 1),

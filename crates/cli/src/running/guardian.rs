@@ -288,6 +288,9 @@ impl Guardian<'_> {
     fn reap(&mut self) -> bool {
         while os::raw_signals::take(self.children.as_fd()).is_ok() {}
         loop {
+            if self.end.is_some() && !(self.background.is_some() && self.tripwire.has_target()) {
+                self.tripwire.remove();
+            }
             match self.tree.next_change() {
                 Change::NoneLeft => return true,
                 Change::Nothing => {
@@ -301,7 +304,6 @@ impl Guardian<'_> {
                     Some(signal) => self.report(&Report::Stopped(signal)),
                     None => {
                         self.end = Some(status);
-                        self.tripwire.remove();
                         // A script that has failed may have skipped the step that ends its helpers.
                         if self.locked.role == Role::Command && self.exit_code() != 0 {
                             self.plan.limit_lingering(BootClock.now());
@@ -319,7 +321,9 @@ impl Guardian<'_> {
     }
 
     fn look_at_background(&mut self, now: Moment) {
-        let programs = Programs::of(self.tree.programs());
+        let mut processes = self.tree.programs();
+        processes.retain(|(pid, _)| !self.tripwire.is_shell(*pid));
+        let programs = Programs::of(processes);
         let is_idle = self.background.as_mut().is_some_and(|background| background.observe(&programs, now));
         // While the supervisor is stopped, these reports must leave room for the last one.
         if self.channel.as_ref().is_some_and(Channel::has_room) {

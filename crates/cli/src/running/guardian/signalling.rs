@@ -49,6 +49,9 @@ impl Guardian<'_> {
         if self.job.is_some() && self.end.is_none() && tree::is_out_of_sight() {
             self.signal_main(signal);
         }
+        if self.end.is_some() && [Signal::TERM, Signal::KILL].contains(&signal) {
+            self.tripwire.remove(); // or it would count as a process that the command has left behind
+        }
         self.tree.signal_all(signal, meant)
     }
 

@@ -13,7 +13,7 @@ use std::{
 };
 
 use fencepost::clock::{BootClock, Clock, Moment};
-use rustix::process::Pid;
+use rustix::process::{Pid, test_kill_process_group};
 
 use crate::os;
 
@@ -55,7 +55,18 @@ impl Tripwire {
         self.shell = shell.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().ok();
     }
 
-    /// Ends the shell. Call it when the command has ended: from then on, an unrelated group can get the command's id.
+    /// Whether the shell can stay after the command has ended, because background work keeps the group's id in use.
+    /// Only Linux tells the guardian at once when that work ends.
+    pub(super) fn has_target(&self) -> bool {
+        let group = (self.target < 0 && os::HAS_PARENT_DEATH_SIGNAL).then(|| Pid::from_raw(-self.target)).flatten();
+        group.is_some_and(|group| test_kill_process_group(group).is_ok())
+    }
+
+    pub(super) fn is_shell(&self, pid: Pid) -> bool {
+        self.shell.as_ref().is_some_and(|shell| Pid::from_child(shell) == pid)
+    }
+
+    /// Ends the shell. Call it when its target has ended: from then on, an unrelated group can get the command's id.
     pub(super) fn remove(&mut self) {
         self.due = None;
         if let Some(mut shell) = self.shell.take() {

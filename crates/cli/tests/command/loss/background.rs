@@ -2,9 +2,9 @@
 
 use std::fs;
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
 
-use crate::world::{Running, World, is_alive};
+use crate::world::{LONG, Running, World, ends_within, is_alive};
 
 /// Starts `call`, whose command leaves work behind that lasts until the file `gate` exists, and then runs `last`.
 fn with_upload(world: &World, call: &str, last: &str) -> Running {
@@ -24,6 +24,20 @@ fn the_lock_is_held_until_the_work_has_finished_and_the_wait_is_never_silent() {
         fs::write(world.directory.path().join("gate"), "").unwrap();
         assert_eq!(running.ended().with_code(0).stdout, "uploaded\n");
     }
+}
+
+#[test]
+fn the_work_does_not_survive_a_kill_of_both_fencepost_and_its_guardian() {
+    let world = World::new();
+    let mut running = world.run(&[], "a", "sleep 1000 & echo $!");
+    let work = running.line_pid();
+    assert!(running.next_error().contains("background work"));
+    let guardian = running.guardian();
+    kill_process(guardian, Signal::STOP).unwrap();
+    running.signal(Signal::KILL);
+    kill_process(guardian, Signal::KILL).unwrap();
+    assert!(ends_within(work, LONG));
+    running.ended();
 }
 
 #[test]

@@ -81,7 +81,7 @@ fn the_keys_reach_a_run_that_waits_for_background_work() {
         !std::fs::read_to_string(format!("/proc/{}/stat", world.who("a")["holders"][0]["pid"])).unwrap().contains(") T")
     });
     typist.types("\x03");
-    typist.sees("did not finish");
+    typist.sees("may not have finished");
 }
 
 #[test]

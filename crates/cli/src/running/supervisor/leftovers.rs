@@ -63,7 +63,7 @@ impl Supervisor<'_> {
             return outcome;
         }
 
-        let stopped = "so the command's background work did not finish";
+        let stopped = "so the command's background work may not have finished";
         let (outcome, ending) = match late_signal.or(earlier.iter().find(|caught| asks_to_end(caught.number))) {
             Some(signal) => {
                 let ending = Ending::interrupted(*signal).saying(format!("fencepost got a signal, {stopped}"));

@@ -53,6 +53,8 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("[stores]", "is a file of the host; the tests named `configuration` read such files"),
     ("=$DATABASE_URL", "needs an application; the tests named `connecting` use such URLs"),
     ("groupadd", "changes the host; the test of the service's unit starts it with such a token file"),
+    ("SET state = 'settled'", "crates/stores/mysql/tests/store/fenced.rs reads these statements from the page"),
+    ("DROP FUNCTION public.", "needs a database with two sets of locks, which `migrate` refuses to make"),
     ("kubectl", "needs Kubernetes"),
     ("COPY --from", "needs Docker"),
     ("aws configure", "needs an account at AWS"),

@@ -26,6 +26,7 @@ pub(crate) enum Request {
 }
 
 #[derive(Debug)]
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum Reply {
     /// The batch has served a claim, and left this record.
     Claimed(ClaimOutcome, Arc<Seen<Version>>),
@@ -38,6 +39,7 @@ pub(crate) enum Reply {
 }
 
 /// A [`Reply`] before the record is stored.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 pub(crate) enum Outcome {
     Claimed(ClaimOutcome),
     Released(Release),

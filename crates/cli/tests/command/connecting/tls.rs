@@ -247,7 +247,7 @@ fn only_an_explicit_option_takes_a_check_away_and_doctor_reports_it() {
 #[ignore = "needs MySQL, openssl"]
 fn the_modes_beside_mysql() {
     let files = certificates();
-    let server = MysqlServer::start_oracle(&[]);
+    let server = MysqlServer::start_oracle(&["performance_schema=ON"]); // for the strict table
     server.sql("CREATE USER app IDENTIFIED BY 'pw' REQUIRE SSL; GRANT ALL ON *.* TO app");
     let url = format!("mysql://app:pw@localhost:{}/test", server.address().port());
     // These use the certificates that the server has made for itself.

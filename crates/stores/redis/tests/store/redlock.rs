@@ -391,6 +391,7 @@ async fn o2_a_late_retraction_leaves_a_record_that_a_renewal_has_counted() {
 /// Retracts a lost round, as a client does.
 fn retract(server: &RedisServer, owner: &str, round: u64) -> Reply {
     let script = concat!(
+        "local moving_slot = nil\n", // as outside a cluster
         include_str!("../../src/scripts/record.lua"),
         include_str!("../../src/scripts/leases.lua"),
         include_str!("../../src/scripts/queue.lua"),

@@ -219,6 +219,7 @@ async fn w3_a_client_that_takes_many_locks_does_not_queue_behind_later_waiters()
 #[ignore = "needs Redis"]
 fn o2_late_claims_of_an_earlier_round_leave_a_grant_as_it_is() {
     let script = concat!(
+        "local moving_slot = nil\n", // as outside a cluster
         include_str!("../../../src/scripts/record.lua"),
         include_str!("../../../src/scripts/fence.lua"),
         include_str!("../../../src/scripts/leases.lua"),

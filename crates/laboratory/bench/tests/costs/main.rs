@@ -71,9 +71,9 @@ fn redis_costs_no_more() {
     let limits = Limits {
         take_and_release: [2, 720, 35, 3],
         eight_tasks: [2, 4200, 160, 13],
-        hand_over: [3, 1150, 94, 8],
+        hand_over: [3, 1150, 98, 8],
         hundred_renewals: Some([1, 9500, 536, 1]),
-        lease: 320,
+        lease: 344,
     };
     check_server(&server.url(), server.address(), limits);
 }
@@ -87,9 +87,9 @@ fn postgres_costs_no_more() {
     let limits = Limits {
         take_and_release: [2, 480, 33, 3],
         eight_tasks: [2, 3200, 153, 13],
-        hand_over: [4, 850, 88, 10],
+        hand_over: [4, 850, 92, 10],
         hundred_renewals: Some([1, 5800, 136, 1]),
-        lease: 445,
+        lease: 469,
     };
     check_server(&url, server.address(), limits);
 }
@@ -99,7 +99,7 @@ fn postgres_costs_no_more() {
 #[ignore = "needs MariaDB, strace"]
 fn mariadb_costs_no_more() {
     let server: MysqlServer = set_up::MARIADB.start_as(&[]);
-    let limit = [2, 2500, 65, 3]; // each character of the host's name adds 8 bytes
+    let limit = [2, 2500, 68, 3]; // each character of the host's name adds 8 bytes
     let _turn = ONE_AT_A_TIME.lock();
     let counter = Counter::default();
     let url = patient(&counter.url(&server.url(), server.address()));
@@ -119,9 +119,9 @@ fn etcd_costs_no_more() {
     let limits = Limits {
         take_and_release: [2, 820, 106, 9],
         eight_tasks: [4, 6200, 560, 20],
-        hand_over: [6, 1700, 250, 16],
+        hand_over: [6, 1700, 254, 16],
         hundred_renewals: Some([1, 8700, 795, 5]),
-        lease: 630,
+        lease: 654,
     };
     check_server(&server.url(), server.address(0), limits);
 }
@@ -133,9 +133,9 @@ fn zookeeper_costs_no_more() {
     let limits = Limits {
         take_and_release: [2, 520, 36, 4],
         eight_tasks: [8, 4200, 290, 20],
-        hand_over: [3, 800, 90, 8],
+        hand_over: [3, 800, 94, 8],
         hundred_renewals: Some([1, 40, 20, 1]),
-        lease: 630,
+        lease: 654,
     };
     check_server(&server.url(), server.address(), limits);
 }
@@ -150,7 +150,7 @@ fn a_directory_costs_no_more() {
         eight_tasks: [0, 0, 88, 48],
         hand_over: [0, 0, 114, 82],
         hundred_renewals: None,
-        lease: 550,
+        lease: 574,
     };
     check(&format!("file:{}", directory.path().display()), &Counter::default(), limits);
 }

@@ -3,7 +3,8 @@
 //! - [`Once`] stores the result for a key and returns it to everyone who asks again. Use it for requests that clients
 //!   retry, such as payments.
 //! - [`OncePer`] only remembers when the work last started. Use it for recurring work that many hosts trigger.
-//! - [`Scheduled`] follows a cron schedule instead, and lets another host take over after a failure.
+//! - [`Scheduled`](crate::scheduler::Scheduled) follows a cron schedule instead, and lets another host take over after
+//!   a failure.
 //!
 //! ```
 //! # #[tokio::main(flavor = "current_thread")]

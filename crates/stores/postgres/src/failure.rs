@@ -159,6 +159,10 @@ pub(crate) fn answered(error: &tokio_postgres::Error) -> Failure {
 fn answered_by_server(answer: &DbError) -> Failure {
     let failure = explained(answer);
     match answer.hint() {
+        // The hints of strict_table.sql can have statements to run, which must not be cut.
+        Some(hint) if *answer.code() == SqlState::INVALID_TABLE_DEFINITION => {
+            failure.advise(hint.replace(char::is_control, " "))
+        }
         Some(hint) if failure.advice().is_none() => failure.advise(one_line(hint)),
         _ => failure,
     }

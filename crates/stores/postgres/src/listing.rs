@@ -4,12 +4,14 @@
 mod names;
 
 use fencepost_core::{
-    claim::{Forced, LockState},
+    claim::{Forced, Holder, LockState},
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::LockName,
+    owner::Owner,
     refusal::Refusal,
+    store::holder_among,
 };
 use tokio_postgres::Row;
 
@@ -39,6 +41,12 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let name = only.map(LockName::as_str);
     let answer = client.connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await;
     states(&answer.map_err(failed)?).map_err(failed)
+}
+
+pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Error> {
+    let with: [Parameter<'_>; 3] = [&client.namespace.as_str(), &name.as_str(), &owner.as_bytes().as_slice()];
+    let found = client.connection.call(Statement::InspectOwner, &with).await.and_then(|rows| states(&rows));
+    Ok(holder_among(found.map_err(|failure| failure.error(Operation::Inspect, Some(name)))?, owner))
 }
 
 pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Failure> {

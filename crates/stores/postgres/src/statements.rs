@@ -136,6 +136,8 @@ pub(crate) enum Statement {
     /// Reads the state of claims: held, queued or lost.
     Look,
     Inspect,
+    /// As `Inspect`, for one owner token.
+    InspectOwner,
     /// One step in the search for names that are in use.
     List,
     InspectSeveral,
@@ -180,6 +182,7 @@ impl Statement {
                 | Self::Batch
                 | Self::Look
                 | Self::Inspect
+                | Self::InspectOwner
                 | Self::InspectSeveral
                 | Self::ReadCell
         )
@@ -263,6 +266,9 @@ impl Statement {
                  FROM fencepost.inspect($1, $2)",
                 &[TEXT, TEXT],
             ),
+            Self::InspectOwner => {
+                ("SELECT * FROM fencepost.inspect($1, $2) WHERE owner OPERATOR(pg_catalog.=) $3", &[TEXT, TEXT, BYTES])
+            }
             Self::List => (include_str!("sql/list.sql"), &[TEXT, TEXT, TEXT, LONG]),
             Self::InspectSeveral => (
                 "SELECT i.* FROM pg_catalog.unnest($2) WITH ORDINALITY AS n (name, nth), \

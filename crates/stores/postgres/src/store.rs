@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     cleanup::Cleanup,
     clock::Clock,
     diagnosis::Finding,
@@ -13,6 +13,7 @@ use fencepost_core::{
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
+    owner::Owner,
     pruning::Pruning,
     store::{BoxFuture, LossReporter, Store},
 };
@@ -53,6 +54,7 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: true,
         cells: true,
+        reads_at_once: 250,
         ..Capabilities::new(STORE, "postgres://HOST/DATABASE")
     }
 }
@@ -150,6 +152,10 @@ impl Store for PostgresStore {
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         Box::pin(listing::inspect(&self.client, only))
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(listing::find_holder(&self.client, name, owner))
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {

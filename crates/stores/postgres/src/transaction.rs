@@ -71,7 +71,8 @@ use crate::{
 /// The SQL with which any driver can try to take the lock of [`xact`]. Bind the [`advisory_key`] to `$1`.
 ///
 /// It returns one text column, which you pass to [`XactAnswer::read`]. The value is `taken`, `busy`, `ours` if this
-/// session already holds the lock, or `standby` if the server is a standby, where the lock would exclude nobody.
+/// session already holds the lock, `snapshot` at `REPEATABLE READ`, or `standby` if the server is a standby, where the
+/// lock would exclude nobody.
 pub const TRY_XACT: &str = include_str!("sql/try_xact.sql");
 
 /// Returns the key of the advisory lock that [`xact`] takes for `name`, so that other code can take the same lock.
@@ -98,7 +99,7 @@ impl XactAnswer {
     ///
     /// # Errors
     /// Fails with [`ErrorKind::Misconfigured`] on a standby, or with [`ErrorKind::InvalidInput`] if this session
-    /// already holds the lock. Any unknown text is an error too.
+    /// already holds the lock or is at `REPEATABLE READ`. Any unknown text is an error too.
     pub fn read(answer: &str) -> Result<Self, Error> {
         let failure = match answer {
             "taken" => return Ok(Self::Taken),
@@ -106,6 +107,11 @@ impl XactAnswer {
             "standby" => failure::standby("this server"),
             "ours" => Failure::new(ErrorKind::InvalidInput, Applied::No, "this session already holds the lock")
                 .advise("acquire the lock only once; it lasts until the transaction ends"),
+            "snapshot" => {
+                let problem = "the transaction's snapshot would hide the writes of the lock's last holder";
+                Failure::new(ErrorKind::InvalidInput, Applied::No, problem)
+                    .advise("use the isolation level READ COMMITTED")
+            }
             _ => failure::unexpected_answer(),
         };
         Err(failure.error(Operation::Claim, None))
@@ -148,12 +154,13 @@ impl<'c> Deref for Held<'_, 'c> {
 /// client tries again at least every 50 ms until `wait` is over, so waiters get it in no particular order. If it stays
 /// busy, you get `Ok` with [`Attempt::Busy`], so check the result before you start the work.
 ///
-/// Use the isolation level `READ COMMITTED`, or `SERIALIZABLE` in all holders. At `REPEATABLE READ`, the transaction
-/// takes its snapshot before it has the lock, and does not see what the last holder wrote.
+/// Use the isolation level `READ COMMITTED`, or `SERIALIZABLE` in all holders. `REPEATABLE READ` is refused, because
+/// the transaction takes its snapshot before it has the lock, and would not see what the last holder wrote.
 ///
 /// # Errors
-/// Fails with [`ErrorKind::InvalidInput`] if this session already holds the lock or the transaction has already failed,
-/// with [`ErrorKind::Misconfigured`] on a standby, or with [`ErrorKind::Unavailable`] if the connection breaks.
+/// Fails with [`ErrorKind::InvalidInput`] at that level, if this session already holds the lock, or if the transaction
+/// has already failed. It fails with [`ErrorKind::Misconfigured`] on a standby, and with [`ErrorKind::Unavailable`] if
+/// the connection breaks.
 ///
 /// # Cancel safety
 /// If you drop the future, the lock may have been granted, and then it lasts until the transaction ends.

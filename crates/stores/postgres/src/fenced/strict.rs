@@ -19,7 +19,7 @@
 
 use fencepost_core::{
     clock::BootClock,
-    error::{Error, Operation},
+    error::{Error, ErrorKind, Operation},
     fence::pattern::LockPattern,
     url::StoreUrl,
 };
@@ -117,11 +117,12 @@ impl StrictTable {
             kept_lock = include_str!("../sql/strict_kept_lock.sql"),
             is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
             functions = include_str!("../sql/strict_functions.sql"),
+            owners = include_str!("../sql/strict_owners.sql"),
             trigger = format_args!(
                 include_str!("../sql/strict_trigger.sql"),
                 earlier_fences = include_str!("../sql/strict_earlier_fences.sql"),
             ),
-            warnings = self.find_warnings("old_lock"),
+            warnings = find_warnings("target"),
         ))]
     }
 
@@ -141,14 +142,16 @@ impl StrictTable {
     ///
     /// # Errors
     /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
-    /// key, or has a fence column that is not a `bigint`, and `Unavailable` if the table stays busy. Connecting can
-    /// fail as in `Locks::open`.
+    /// key, or has a fence column that is not a `bigint`, or if an unrelated role owns a function or side table that it
+    /// would use. It is `Unavailable` if the table stays busy. Connecting can fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
+        let target = format!("pg_catalog.to_regclass({})", literal(&self.table));
+        let query = find_warnings(&target);
         let warnings = run(&url, |session| async move {
-            let warnings = session.query_text(&self.find_warnings(&literal(&self.lock_of("OLD"))), &[]).await?;
+            let warnings = session.query_text(&query, &[]).await?;
             session.script(&self.install_statements().join(";\n")).await.map(|()| warnings)
         });
         for warning in warnings.await?.iter().filter_map(|row| row.try_get::<_, &str>(0).ok()) {
@@ -184,11 +187,6 @@ impl StrictTable {
         run(&url, |session| async move { session.script(&self.removal_statements().join(";\n")).await }).await
     }
 
-    /// `old_lock` is SQL for the text of [`lock_of`](Self::lock_of).
-    fn find_warnings(&self, old_lock: &str) -> String {
-        format!(include_str!("../sql/strict_warnings.sql"), table = literal(&self.table), old_lock = old_lock)
-    }
-
     /// The names of the columns in the declared lock, as a list of strings.
     fn lock_columns(&self) -> String {
         let parts = self.lock.iter().flat_map(|lock| lock.parts(|_| String::new(), literal));
@@ -203,14 +201,36 @@ impl StrictTable {
     }
 }
 
+/// Takes an SQL expression for the table's id.
+fn find_warnings(target: &str) -> String {
+    format!(include_str!("../sql/strict_warnings.sql"), target = target)
+}
+
 async fn run<T, F>(url: &StoreUrl, work: impl FnOnce(Session) -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Failure>>,
 {
     let config = &PostgresConfig::from_url(url.clone())?;
     let connection = Connection::new(config, BootClock::shared())?;
-    let ran = async { work(connection.unversioned().await?).await };
+    let ran = async { work(connection.unversioned().await?).await.map_err(with_permission_advice) };
     ran.await.map_err(|failure| url.redact(table_error(failure)))
+}
+
+/// Replaces the advice on a missing permission, since the permissions for locks don't let a role change a table.
+fn with_permission_advice(failure: Failure) -> Failure {
+    if failure.kind != ErrorKind::PermissionDenied {
+        return failure;
+    }
+    let has = |part: &str| failure.message().contains(part);
+    let advice = if has("for schema") {
+        "have an administrator run `GRANT USAGE, CREATE ON SCHEMA … TO …` for the table's schema and this role"
+    } else if has("fencepost_deleted_") || has("fencepost_former_") {
+        "use the role that first fenced the table, or have an administrator run `ALTER … OWNER TO` to give this role the \
+         table's function `fencepost_deleted_…()` and both its side tables, `fencepost_deleted_…` and `fencepost_former_…`"
+    } else {
+        "use the role that owns the table, or a superuser"
+    };
+    failure.advise(advice)
 }
 
 /// The error of a change to a user's table. Such a change waits for the table, and not for the row of a lock.

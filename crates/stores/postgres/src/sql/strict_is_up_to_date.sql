@@ -4,12 +4,7 @@
         )
         AND EXISTS (SELECT FROM pg_attribute WHERE attrelid = to_regclass(tombstones) AND attname = 'lock')
         AND to_regclass(former) IS NOT NULL
-        AND NOT EXISTS (
-            SELECT FROM unnest(ARRAY[
-                'set_fence(bigint)', 'bypass_fence()', 'advance(text, bigint)', 'add_fence(text, bigint)', 'recheck(text, bigint)'
-            ]) AS signature
-            WHERE to_regprocedure(format('%s.fencepost_%s', home, signature)) IS NULL
-        )
+        AND routines IS NULL
         AND EXISTS (
             SELECT FROM pg_proc AS f JOIN pg_class AS t ON t.oid = target
             WHERE f.oid = to_regprocedure(tombstones || '()') AND prosrc = body AND prosecdef

@@ -2,7 +2,7 @@
         -- There it is a list of strings and of columns, as `lock_of` in strict.rs writes it. Without one, nothing changes.
         SELECT substring(prosrc FROM $re$declared := ([(][(](?:E'(?:[^']|'')*'|OLD[.]"(?:[^"]|"")*"::text| [|][|] )+[)] COLLATE "C"[)]);$re$)
         INTO kept_lock FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
-        WHERE tgrelid = target AND tgname IN ('fencepost_before', 'fencepost_after');
+        WHERE tgrelid = target AND tgfoid = to_regprocedure(tombstones || '()');
         IF kept_lock IS NOT NULL THEN
             SELECT kept_lock,
                 format('((%s) COLLATE "C")', string_agg(coalesce(part[1], 'NEW."' || part[2] || '"::text'), ' || ' ORDER BY place)),

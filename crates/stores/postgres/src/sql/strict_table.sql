@@ -1,26 +1,34 @@
 -- Makes a table reject each write of a transaction that has set no fence, or an older one than the row has seen.
 -- One atomic statement, which you can run again. It also upgrades a table of an earlier release.
 -- If the table is up to date, it only reads the catalog, so it takes no lock on the table and waits for nobody.
+--
+-- It looks up only the table in the caller's search_path, since another role's function there could otherwise run as the
+-- installer (see pinned.sql). The declarations come before the path is set, so they qualify their names.
 DECLARE
-    target     regclass := to_regclass({table});
-    fence      name := {column};
+    usual_path pg_catalog.text := pg_catalog.current_setting('search_path');
+    target     pg_catalog.regclass := pg_catalog.to_regclass({table});
+    fence      pg_catalog.name := {column};
     -- The expressions for the declared lock of a row, and the columns in them.
-    old_lock   text := {old_lock};
-    new_lock   text := {new_lock};
-    lock_columns name[] := ARRAY[{lock_columns}]::name[];
-    kept_lock  text;
-    home       regnamespace;
-    installed  text;
-    tombstones text;
-    former     text;
-    moves      text;
-    missing    name;
-    body       text;
+    old_lock   pg_catalog.text := {old_lock};
+    new_lock   pg_catalog.text := {new_lock};
+    lock_columns pg_catalog.name[] := ARRAY[{lock_columns}]::pg_catalog.name[];
+    kept_lock  pg_catalog.text;
+    home       pg_catalog.regnamespace;
+    installed  pg_catalog.text;
+    tombstones pg_catalog.text;
+    former     pg_catalog.text;
+    moves      pg_catalog.text;
+    missing    pg_catalog.name;
+    unreadable pg_catalog.name;
+    body       pg_catalog.text;
+    routines   pg_catalog.text[];
     pins_text  boolean;
-    key        record;
-    member     record;
-    warning    text;
+    key        pg_catalog.record;
+    member     pg_catalog.record;
+    stranger   pg_catalog.record;
+    warning    pg_catalog.text;
 BEGIN
+    PERFORM pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
     IF target IS NULL THEN
         RAISE invalid_table_definition USING MESSAGE = format('there is no table %s', {table}),
             HINT = 'check its name, and its schema if that is not `public`';
@@ -31,10 +39,11 @@ BEGIN
         'fencepost_deleted_' || CASE WHEN octet_length(relname) > 45 THEN md5(relname) ELSE relname END)
     INTO home, tombstones FROM pg_class WHERE oid = target;
     SELECT format('%s.%I', pronamespace::regnamespace, proname) INTO installed
-    FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid WHERE tgrelid = target AND tgname = 'fencepost_before';
+    FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
+    WHERE tgrelid = target AND tgname IN ('fencepost_before', 'fencepost_after');
     IF installed IS NOT NULL THEN
         tombstones := installed;
-    ELSIF EXISTS (SELECT FROM pg_trigger WHERE tgfoid = to_regprocedure(tombstones || '()')) THEN
+    ELSIF (SELECT bool_and(tgrelid <> target) FROM pg_trigger WHERE tgfoid = to_regprocedure(tombstones || '()')) THEN
         RAISE invalid_table_definition
             USING MESSAGE = format('%s is not fenced: a renamed table uses %s', target, tombstones),
             HINT = 'run `fencepost fence-table --strict --remove` on that table, and then fence both';
@@ -73,6 +82,14 @@ BEGIN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: its lock is named by the fence', target),
             HINT = 'name the lock by columns that stay the same, such as the key';
     END IF;
+    -- Triggers see such a column as null, so the declared lock would have no effect.
+    SELECT attname INTO unreadable FROM pg_attribute WHERE attrelid = target AND attgenerated = 'v'
+        AND strpos(old_lock, format('OLD."%s"', replace(attname, '"', '""'))) > 0;
+    IF FOUND THEN
+        RAISE invalid_table_definition
+            USING MESSAGE = format('%s is not fenced: triggers cannot read the virtual column %I', target, unreadable),
+            HINT = 'make the column STORED, or name the lock by other columns';
+    END IF;
 
     FOR warning IN
 {warnings}    LOOP
@@ -93,8 +110,10 @@ BEGIN
             AND strpos(old_lock, format('OLD."%s"', replace(attname, '"', '""'))) > 0
     );
 
+{functions}
     IF
 {is_up_to_date}    THEN
+        PERFORM set_config('search_path', usual_path, true);
         RETURN;
     END IF;
 
@@ -125,7 +144,10 @@ BEGIN
             tombstones, former, key.copies, (SELECT relowner::regrole FROM pg_class WHERE oid = tombstones::regclass));
     END IF;
 
-{functions}
+    IF routines IS NOT NULL THEN
+        EXECUTE array_to_string(routines, ';');
+    END IF;
+
     -- The function runs as its owner, so writers need no permissions on the tombstones.
     EXECUTE format(
         'CREATE OR REPLACE FUNCTION %s() RETURNS trigger LANGUAGE plpgsql '
@@ -169,4 +191,8 @@ BEGIN
             EXECUTE FUNCTION %2$s('move')
         $create$, target, tombstones, moves);
     END IF;
+
+    IF installed IS NULL THEN
+{owners}    END IF;
+    PERFORM set_config('search_path', usual_path, true); -- the caller's transaction may go on
 END

@@ -7,9 +7,10 @@ use fencepost_core::{
     listing::PageRequest,
     name::Namespace,
     pruning::Pruning,
+    url::StoreUrl,
 };
 use fencepost_postgres::{Migrated, fenced::FencedTable, transaction::xact};
-use fencepost_servers::{PgBouncer, PostgresServer};
+use fencepost_servers::{ClientLog, PgBouncer, PostgresServer};
 
 use super::{SOON, TTL, claim, claim_all, claim_as, granted, name, open, queued, renewed, within};
 
@@ -61,6 +62,11 @@ fn plant(server: &PostgresServer, database: &str) {
     function("version", "", "text", "'PostgreSQL 99'");
     function("current_setting", "text", "text", "'on'");
     function("current_setting", "text, boolean", "text", "'on'");
+    function("format", "text, regnamespace, text", "text", "'nowhere'");
+    function("format", "text, name", "text", "'nowhere'");
+    function("beside", "bigint, text", "text", "'nowhere'");
+    function("always", "oid, regclass", "boolean", "true");
+    function("always", "name, name", "boolean", "true");
     function("fits", "pg_catalog.text", "boolean", "true");
 
     for (operator, function, left, right) in [
@@ -72,6 +78,9 @@ fn plant(server: &PostgresServer, database: &str) {
         ("||", "beside", "text", "integer"),
         ("||", "beside", "text", "bigint"),
         ("||", "beside", "text", "text"),
+        ("||", "beside", "bigint", "text"),
+        ("=", "always", "oid", "regclass"),
+        ("=", "always", "name", "name"),
         ("||", "appended", "text[]", "text"),
         ("=", "always", "text", "text"),
         ("=", "always", "bytea", "bytea"),
@@ -188,24 +197,183 @@ async fn nothing_of_anothers_is_run_where_their_schema_comes_first() {
     assert_ne!(ran(&server, "app"), "", "the planted code runs for an unqualified name");
 }
 
-/// The trigger of a fenced table runs on the writer's connection.
+/// The installation of a strict table runs on an administrator's connection, and its functions on the writer's.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs PostgreSQL, PgBouncer"]
-async fn the_trigger_of_a_fenced_table_runs_nothing_of_anothers() {
-    let (server, _pooler) = with_mallory("postgres", None).await;
-    server.sql("postgres", "CREATE TABLE accounts (id bigint PRIMARY KEY); INSERT INTO accounts VALUES (1)");
+async fn a_strict_table_runs_nothing_of_anothers() {
+    for (database, path) in [("postgres", None), ("app", Some("public, pg_catalog"))] {
+        let (server, _pooler) = with_mallory(database, path).await;
+        server.sql(database, "CREATE TABLE accounts (id bigint PRIMARY KEY); INSERT INTO accounts VALUES (1)");
+        let url = StoreUrl::parse(&format!("{}?timeout=1m", server.url(database))).unwrap();
+        let table = FencedTable::new("accounts").unwrap().strict();
+        table.clone().lock("accounts/{id}").unwrap().install(url.clone()).await.unwrap();
+        table.install(url.clone()).await.unwrap();
+        assert!(table.is_installed(url.clone()).await.unwrap());
+        table.clone().without_lock().install(url.clone()).await.unwrap();
+
+        let write =
+            |call: &str| server.try_sql(database, &format!("SELECT fencepost_{call}; UPDATE accounts SET id = 1"));
+        for call in ["set_fence(7)", "advance('a', 8)", "add_fence('a', 8)", "bypass_fence()"] {
+            write(call).unwrap();
+        }
+        assert!(write("set_fence(6)").unwrap_err().contains("stale"));
+        server.sql(database, "SELECT fencepost_recheck('SELECT', 1)");
+
+        // A migration goes on with its own path after each statement, whether or not that changes the table.
+        for statements in [table.removal_statements(), table.install_statements(), table.install_statements()] {
+            server.sql(database, &format!("{}; SELECT FROM accounts", statements.join(";")));
+        }
+        assert_eq!(ran(&server, database), "");
+    }
+}
+
+/// `CREATE OR REPLACE` keeps the owner, who could later change the code that the table's writers run, or its records.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn a_strict_table_adopts_nothing_of_anothers() {
+    let server = PostgresServer::start();
     server.sql(
         "postgres",
-        "SET ROLE mallory; CREATE FUNCTION public.to_jsonb(public.accounts) RETURNS jsonb LANGUAGE plpgsql AS \
-         $$ BEGIN INSERT INTO public.ran VALUES ('to_jsonb'); RETURN NULL; END $$",
+        "CREATE ROLE mallory; CREATE ROLE shop; CREATE ROLE deployer IN ROLE shop; \
+         GRANT CREATE ON SCHEMA public TO PUBLIC; SET ROLE shop; CREATE TABLE accounts (id int PRIMARY KEY)",
     );
-    let install = FencedTable::new("public.accounts").unwrap().strict().install_statements().join(";");
-    server.sql("postgres", &format!("SET search_path = pg_catalog; {install}"));
-    let write = |fence| {
-        let set_fence = format!("SET LOCAL search_path = pg_catalog; SELECT public.fencepost_set_fence({fence})");
-        server.try_sql("postgres", &format!("{set_fence}; RESET search_path; UPDATE accounts SET id = 1"))
+    let install = FencedTable::new("accounts").unwrap().strict().install_statements().join(";");
+    let install_after = |role: &str, object: &str| {
+        let script = format!("BEGIN; SET ROLE {role}; CREATE {object}; RESET ROLE; {install}; ROLLBACK");
+        server.try_sql("postgres", &script)
     };
-    write(7).unwrap();
-    assert!(write(6).unwrap_err().contains("stale"));
+
+    for object in [
+        "FUNCTION fencepost_deleted_accounts() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'",
+        "FUNCTION fencepost_bypass_fence() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
+        "FUNCTION fencepost_add_fence(text, int) RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
+        "TABLE fencepost_deleted_accounts (key_1 int PRIMARY KEY, fence bigint, deleted_at timestamptz)",
+    ] {
+        let refusal = install_after("mallory", object).expect_err(object);
+        assert!(refusal.contains("belongs to the role mallory"), "{refusal}");
+        install_after("deployer", object).expect("this role can change the table anyway");
+    }
+
+    // A table that is already strict can change hands, and still gets its repairs.
+    server.sql("postgres", &format!("SET ROLE shop; {install}"));
+    server.sql("postgres", "ALTER TABLE accounts OWNER TO mallory; DROP TRIGGER fencepost_after ON accounts");
+    server.sql("postgres", &install);
+}
+
+async fn fence_as(server: &PostgresServer, role: &str, table: &str) -> Result<(), String> {
+    let url = server.url("postgres");
+    let url = StoreUrl::parse(&format!("postgres://{role}@{}", url.split_once('@').unwrap().1)).unwrap();
+    FencedTable::new(table).unwrap().strict().install(url).await.map_err(|error| error.advice().unwrap().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_advice_on_anothers_functions_lets_both_roles_write() {
+    let server = PostgresServer::start();
+    server.sql("postgres", "GRANT CREATE ON SCHEMA public TO PUBLIC");
+    let roles = ["billing", "shipping"];
+    for role in roles {
+        let table = format!("CREATE TABLE {role} (id int PRIMARY KEY); ALTER TABLE {role} OWNER TO {role}");
+        server.sql("postgres", &format!("CREATE ROLE {role} LOGIN; {table}"));
+    }
+    fence_as(&server, "billing", "billing").await.unwrap();
+
+    let advice = fence_as(&server, "shipping", "shipping").await.unwrap_err();
+    server.sql("postgres", advice.split('`').nth(1).unwrap());
+
+    for role in roles {
+        fence_as(&server, role, role).await.unwrap();
+        let writes = format!("SELECT fencepost_add_fence('a', 1); INSERT INTO {role} VALUES (1); DELETE FROM {role}");
+        server.sql("postgres", &format!("BEGIN; SET LOCAL ROLE {role}; {writes}; COMMIT"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_advice_on_a_missing_permission_lets_a_role_fence_its_table() {
+    let server = PostgresServer::start();
+    let sql = |text: &str| server.sql("postgres", text);
+    let advice = async || fence_as(&server, "shop", "orders").await.unwrap_err();
+    sql("CREATE ROLE shop LOGIN; REVOKE CREATE ON SCHEMA public FROM PUBLIC; CREATE TABLE orders (id int PRIMARY KEY)");
+
+    assert!(advice().await.contains("the role that owns the table"));
+    sql("ALTER TABLE orders OWNER TO shop");
+    assert!(advice().await.contains("GRANT USAGE, CREATE ON SCHEMA"));
+    sql("GRANT USAGE, CREATE ON SCHEMA public TO shop");
+
+    fence_as(&server, "postgres", "orders").await.unwrap();
+    sql("DROP TRIGGER fencepost_after ON orders");
+    assert!(advice().await.contains("both its side tables"));
+    for object in
+        ["FUNCTION fencepost_deleted_orders()", "TABLE fencepost_deleted_orders", "TABLE fencepost_former_orders"]
+    {
+        sql(&format!("ALTER {object} OWNER TO shop"));
+    }
+    fence_as(&server, "shop", "orders").await.unwrap();
+    sql("BEGIN; SET LOCAL ROLE shop; SELECT fencepost_add_fence('a', 1); INSERT INTO orders VALUES (1); COMMIT");
+}
+
+/// The functions of 0.1.3 to 0.1.9 have no `search_path` of their own.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn the_owner_of_older_functions_makes_them_safe_and_others_are_warned() {
+    let server = PostgresServer::start();
+    let old = include_str!("strict_0_1_3.sql");
+    server.sql("postgres", &format!("{}; {old}", super::stories::TABLES));
+    server.sql(
+        "postgres",
+        "CREATE ROLE mallory; CREATE ROLE guest LOGIN; GRANT CREATE ON SCHEMA public TO guest; \
+         CREATE TABLE visits (id int PRIMARY KEY); ALTER TABLE visits OWNER TO guest",
+    );
+    plant(&server, "postgres");
+    let install = async |table, role| {
+        let url = StoreUrl::parse(&format!("postgres://{role}@{}/postgres?timeout=1m", server.address())).unwrap();
+        FencedTable::new(table).unwrap().strict().install(url).await.unwrap();
+    };
+
+    let log = ClientLog::begin();
+    install("visits", "guest").await;
+    assert!(log.text().contains("run `fence-table` once as postgres"), "{}", log.text());
+    server.sql("postgres", "SELECT fencepost_set_fence(7)");
+    assert_ne!(ran(&server, "postgres"), "");
+
+    install("accounts", "postgres").await;
+    server.sql("postgres", "DELETE FROM ran; SELECT fencepost_set_fence(7)");
     assert_eq!(ran(&server, "postgres"), "");
+}
+
+/// The statements that the clients of all languages send on the user's connection.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL, PgBouncer"]
+async fn the_shared_statements_run_nothing_of_anothers() {
+    macro_rules! shared {
+        ($name:literal) => {
+            include_str!(concat!("../../../../patterns/src/fenced/postgres/", $name, ".sql"))
+        };
+    }
+    let (server, _pooler) = with_mallory("app", Some("public, pg_catalog")).await;
+    server.sql("app", "CREATE TABLE accounts (id smallint PRIMARY KEY); INSERT INTO accounts VALUES (1)");
+    server.sql("app", &FencedTable::new("accounts").unwrap().strict().install_statements().join(";"));
+    let holder = super::connected(&server.url("app")).await;
+    holder.batch_execute("SELECT pg_catalog.pg_advisory_lock(2)").await.unwrap();
+
+    let client = super::connected(&server.url("app")).await;
+    client.batch_execute("BEGIN; SET LOCAL statement_timeout = '1min'").await.unwrap();
+    let given = r#"{"declaration": ":7:advance\na\t7", "table": "accounts", "column": "fence", "key": ["id"],
+        "marker": "$%s", "wait": "1min", "work": ""}"#;
+    let plan = client.query_one(shared!("prepare"), &[&given]).await.unwrap();
+    for statement in ["advance", "touch", "read"] {
+        assert_eq!(client.execute(plan.get::<_, &str>(statement), &[&1_i16]).await.unwrap(), 1);
+    }
+    client.execute(shared!("declare"), &[&":7:write\na\t7"]).await.unwrap();
+
+    let with_refusal = |text: &str| text.replace("{refusal}", shared!("lock_refusal"));
+    client.execute(&with_refusal(shared!("lock_try")), &[&3_i64]).await.unwrap();
+    client.execute(&with_refusal(shared!("lock_arguments")), &[&"500 ms", &"{1,2}"]).await.unwrap();
+    for text in [shared!("is_outside"), shared!("forbid_commit"), shared!("allow_commit"), shared!("lock_wait")] {
+        client.batch_execute(text).await.unwrap();
+    }
+    assert_eq!(client.query_one(shared!("lock_answer"), &[]).await.unwrap().get::<_, &str>(0), "2");
+    client.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(ran(&server, "app"), "");
 }

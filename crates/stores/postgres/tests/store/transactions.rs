@@ -9,6 +9,7 @@ use fencepost_core::{
 };
 use fencepost_postgres::transaction::{self, RowWait};
 use fencepost_servers::PostgresServer;
+use tokio_postgres::IsolationLevel;
 
 use super::{SOON, connected, eventually, ms, name, within};
 
@@ -161,6 +162,21 @@ async fn a_transaction_that_failed_before_and_a_standby_are_reported() {
     let mut transaction = there.transaction().await.unwrap();
     let outcome = xact(&mut transaction, &name("x"), Wait::Once).await;
     assert_eq!(outcome.expect_err("it would exclude nobody").kind(), ErrorKind::Misconfigured);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn xact_refuses_a_snapshot_that_would_hide_the_last_holders_writes() {
+    let server = data();
+    let mut client = connected(&server.url("postgres")).await;
+    let mut stale = client.build_transaction().isolation_level(IsolationLevel::RepeatableRead).start().await.unwrap();
+    let error = xact(&mut stale, &name("x"), Wait::Once).await.expect_err("it would lose updates");
+    assert_eq!(error.kind(), ErrorKind::InvalidInput, "{error}");
+    stale.rollback().await.unwrap();
+
+    // At this level, the server itself detects the conflict.
+    let mut checked = client.build_transaction().isolation_level(IsolationLevel::Serializable).start().await.unwrap();
+    assert_matches!(xact(&mut checked, &name("x"), Wait::Once).await, Ok(Attempt::Acquired(_)));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -47,7 +47,9 @@ async fn installing_again_repairs_each_kind_of_damage() {
     let intact = server.sql("postgres", INSTALLED);
 
     for damage in [
+        "DROP TRIGGER fencepost_before ON orders",
         "DROP TRIGGER fencepost_after ON orders",
+        "DROP TRIGGER fencepost_before ON orders; DROP TRIGGER fencepost_after ON orders",
         "DROP TRIGGER fencepost_a_move ON orders",
         "DROP TRIGGER fencepost_truncate ON one",
         "ALTER TABLE one DISABLE TRIGGER fencepost_before",
@@ -58,6 +60,7 @@ async fn installing_again_repairs_each_kind_of_damage() {
         "DROP TABLE fencepost_former_orders",
         "DROP FUNCTION fencepost_add_fence",
         "DROP FUNCTION fencepost_recheck",
+        "ALTER FUNCTION fencepost_set_fence RESET search_path",
         "ALTER FUNCTION fencepost_deleted_orders SECURITY INVOKER",
         "ALTER FUNCTION fencepost_deleted_orders RESET search_path",
         "GRANT EXECUTE ON FUNCTION fencepost_deleted_orders TO PUBLIC",
@@ -87,7 +90,7 @@ async fn installing_again_keeps_any_declared_lock() {
     for lock in ["settle", "accounts/{id}", r#"it's OLD."id"::text; $1 \ 100% é/{a "b"' || c}{id}"#] {
         let declared = installed(table.clone().lock(lock).unwrap().install_statements()).await;
         assert_ne!(declared, undeclared);
-        server.sql("postgres", "DROP TRIGGER fencepost_after ON accounts");
+        server.sql("postgres", "DROP TRIGGER fencepost_before ON accounts; DROP TRIGGER fencepost_after ON accounts");
         assert_eq!(installed(table.install_statements()).await, declared, "{lock}");
     }
 

@@ -125,11 +125,8 @@ async fn a_generated_column_can_name_the_lock() {
 #[ignore = "needs PostgreSQL"]
 async fn the_installation_warns_of_tables_that_it_cannot_protect() {
     let (server, _) = strict("CREATE TABLE orders (id int PRIMARY KEY)").await;
-    let mut tables =
-        vec![("id int PRIMARY KEY, shard int", ""), ("id int PRIMARY KEY DEFERRABLE, shard int", "NOT DEFERRABLE")];
-    if server.value("postgres", "SELECT current_setting('server_version_num')::int >= 180000") == "t" {
-        tables.push(("id int PRIMARY KEY, shard int GENERATED ALWAYS AS (id % 2) VIRTUAL", "STORED"));
-    }
+    let tables =
+        [("id int PRIMARY KEY, shard int", ""), ("id int PRIMARY KEY DEFERRABLE, shard int", "NOT DEFERRABLE")];
 
     for (columns, cure) in tables {
         let (client, mut connection) = tokio_postgres::connect(&server.url("postgres"), NoTls).await.unwrap();
@@ -148,5 +145,22 @@ async fn the_installation_warns_of_tables_that_it_cannot_protect() {
             }
         }
         assert!(warnings.contains(cure) && warnings.is_empty() == cure.is_empty(), "{columns}: {warnings}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_lock_can_be_named_by_a_generated_column_only_if_that_is_stored() {
+    let (server, client) = strict("CREATE TABLE orders (id int PRIMARY KEY)").await;
+    let install = FencedTable::new("rare").unwrap().strict().lock("{shard}").unwrap().install_statements().join(";");
+    let script = |kind| {
+        let table = format!("CREATE TABLE rare (id int PRIMARY KEY, shard int GENERATED ALWAYS AS (id % 2) {kind})");
+        format!("BEGIN; {table}; {install}; ROLLBACK")
+    };
+
+    client.batch_execute(&script("STORED")).await.unwrap();
+    if server.value("postgres", "SELECT current_setting('server_version_num')::int >= 180000") == "t" {
+        let error = client.batch_execute(&script("VIRTUAL")).await.unwrap_err();
+        assert!(error.as_db_error().unwrap().message().contains("virtual column shard"), "{error:?}");
     }
 }

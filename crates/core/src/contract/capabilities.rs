@@ -109,6 +109,10 @@ pub struct Capabilities {
     /// up. It is zero for a store that counts in milliseconds.
     #[serde(skip)]
     pub precision: Duration,
+    /// How many reads a listing of many cells, such as that of all jobs, sends at a time. Raise it if concurrent reads
+    /// share a round trip.
+    #[serde(skip)]
+    pub reads_at_once: usize,
     /// Does the job of `#[non_exhaustive]`, which would also forbid `..Capabilities::new(…)` in other crates.
     #[doc(hidden)]
     #[serde(skip)]
@@ -142,6 +146,7 @@ impl Capabilities {
             in_process: false,
             partial_losses: false,
             precision: Duration::ZERO,
+            reads_at_once: 32,
             non_exhaustive: NonExhaustive,
         }
     }

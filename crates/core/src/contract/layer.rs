@@ -11,14 +11,15 @@ use std::{fmt, sync::Arc, time::Duration};
 use crate::{
     capabilities::Capabilities,
     cells::Cells,
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     diagnosis::Finding,
     error::Error,
     fence::Fence,
     listing::{Page, PageRequest},
     name::LockName,
+    owner::Owner,
     pruning::Pruning,
-    store::{BoxFuture, Descriptor, Guard, LossReporter, Store},
+    store::{BoxFuture, Descriptor, Guard, LossReporter, Store, holder_among},
 };
 
 /// A wrapper around another store, which only defines the operations that it changes.
@@ -65,6 +66,14 @@ pub trait StoreLayer: fmt::Debug + Send + Sync + 'static {
     /// See [`Store::inspect`].
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         self.inner().inspect(only)
+    }
+
+    /// See [`Store::find_holder`].
+    ///
+    /// The default calls this layer's own [`inspect`](Self::inspect), which may change names or results. If yours does
+    /// not, forward this call to the inner store, which can answer it faster.
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async { Ok(holder_among(StoreLayer::inspect(self, Some(name)).await?, owner)) })
     }
 
     /// See [`Store::list`].
@@ -177,6 +186,10 @@ impl<L: StoreLayer> Store for L {
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         StoreLayer::inspect(self, only)
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        StoreLayer::find_holder(self, name, owner)
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {

@@ -63,6 +63,7 @@ pub type Guard = Box<dyn Any + Send + Sync>;
 /// | | [`downgrade`](Store::downgrade) | sets [`Capabilities::shared`] |
 /// | | [`resize`](Store::resize) | sets [`Capabilities::permits`] |
 /// | detached leases | [`detach`](Store::detach) | keeps a part of a grant in the client, such as a session |
+/// | | [`find_holder`](Store::find_holder) | can read one holder of a lock without the others |
 /// | | [`expect_primary`](Store::expect_primary) | may list locks from a replica |
 /// | administration | [`list`](Store::list) | can read one page without reading all locks |
 /// | | [`prune`](Store::prune) | can remove the records of unused names |
@@ -173,6 +174,14 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
+    /// Returns the holder with this owner token as [`inspect`](Store::inspect) would list it, if there is one.
+    ///
+    /// A service calls this for each renewal. The default lists the whole lock, so override it if a lock can have many
+    /// holders or waiters.
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async { Ok(holder_among(self.inspect(Some(name)).await?, owner)) })
+    }
+
     /// Fails if the client reads from a replica, whose listing can show a holder that has lost its lock. The next
     /// request then looks for the primary anew.
     ///
@@ -271,18 +280,18 @@ impl dyn Store {
     /// Looks up the holder with this owner token, or returns `None` if it no longer holds the lock.
     ///
     /// # Errors
-    /// Returns the errors of [`inspect`](Store::inspect) and [`expect_primary`](Store::expect_primary).
+    /// Returns the errors of [`find_holder`](Store::find_holder) and [`expect_primary`](Store::expect_primary).
     ///
     /// # Cancel safety
     /// This call is cancel safe.
     pub async fn holder(&self, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Error> {
-        let mut states = self.inspect(Some(name)).await?;
+        let mut holder = self.find_holder(name, owner).await?;
         // After a failover, the second try reaches the new primary.
         if self.expect_primary().await.is_err() {
-            states = self.inspect(Some(name)).await?;
+            holder = self.find_holder(name, owner).await?;
             self.expect_primary().await?;
         }
-        Ok(states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner.as_ref() == Some(owner)))
+        Ok(holder)
     }
 
     /// Returns whether this client can renew the lease of `holder` by its owner token, because all of it is in the
@@ -292,6 +301,12 @@ impl dyn Store {
             && self.capabilities().any_client_renews()
             && holder.claimant.label(SERVICE_KEEPS_LABEL).is_none()
     }
+}
+
+/// Picks the holder with this owner token from a listing.
+#[doc(hidden)] // for the stores
+pub fn holder_among(states: Vec<LockState>, owner: &Owner) -> Option<Holder> {
+    states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner.as_ref() == Some(owner))
 }
 
 fn unsupported(store: &Capabilities, what: &str, name: &LockName) -> Error {

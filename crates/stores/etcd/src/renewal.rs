@@ -18,7 +18,7 @@ use fencepost_core::{
     clock::Moment,
     future::boxed,
 };
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join_all};
 
 use crate::{
     api::{KeyValue, created_by, exactly, put_again, revision_of, txn_if},
@@ -46,12 +46,22 @@ async fn renew_batch(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renew
         Ok(keys) => keys,
         Err(failure) => return claims.iter().map(|_| Err(failure.clone())).collect(),
     };
+
+    // Each detached grant needs requests of its own, which must not wait for each other.
+    let mut detached = Vec::new();
+    for (claim, session) in claims.iter().zip(&sessions) {
+        if session.is_none() {
+            detached.push(boxed(renew_for_another_client(client, claim)));
+        }
+    }
+    let mut detached = join_all(detached).await.into_iter();
+
     let mut answers = Vec::with_capacity(claims.len());
     for ((claim, session), keys) in claims.iter().zip(sessions).zip(keys) {
-        answers.push(match session {
-            Some(session) => answer(client, claim, &session, keys, &kept).await,
-            None => renew_for_another_client(client, claim).await,
-        });
+        match session {
+            Some(session) => answers.push(answer(client, claim, &session, keys, &kept).await),
+            None => answers.extend(detached.next()),
+        }
     }
     answers
 }
@@ -95,9 +105,10 @@ fn extend(client: &Client, claim: &Claim, session: &Session) -> Renewal {
 
 /// Renews a grant of which this client has only the owner token, as a script does. This keeps the whole session alive.
 async fn renew_for_another_client(client: &Client, claim: &Claim) -> Result<Renewal, Failure> {
+    let queues = try_join_all(claim.holding.wants().iter().map(|want| Queue::read(client, &want.name))).await?;
     let mut lease = 0; // the same for all its locks
-    for want in claim.holding.wants() {
-        let mut holders = Queue::read(client, &want.name).await?.holders.into_iter();
+    for queue in queues {
+        let mut holders = queue.holders.into_iter();
         let Some((theirs, _)) = holders.find(|(_, record)| record.owner() == Some(*claim.owner())) else {
             return Ok(Renewal::Lost(why_lost(client, &claim.holding).await?));
         };

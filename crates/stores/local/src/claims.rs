@@ -13,7 +13,7 @@ use std::{
     collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
-        LazyLock, MutexGuard,
+        Arc, LazyLock, MutexGuard,
         atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
     },
 };
@@ -136,6 +136,13 @@ impl Claims {
 
     pub(crate) fn granted(&self, owner: &Owner) -> Option<Grant> {
         self.state().held.get(owner).map(|held| held.grant.clone())
+    }
+
+    /// The slots of this client's seat with that inode, if it belongs to the lock's file `at`.
+    pub(crate) fn slots_of_seat(&self, owner: &Owner, inode: u64, at: Identity) -> Option<Arc<[u32]>> {
+        let state = self.state();
+        let held = state.held.get(owner).filter(|held| held.at == at)?;
+        matches!(&held.by, HeldBy::Seat(seat) if seat.inode == inode).then(|| held.grant.slots.clone())
     }
 
     /// The number of a waiter's ticket, while it waits.

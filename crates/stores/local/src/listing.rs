@@ -7,13 +7,18 @@
 //! grant. So one of the two sees the other, and there are never two holders. Rejected: killing the holder, which may
 //! belong to another user or be innocent.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use fencepost_core::{
     claim::{Forced, Holder, LockState},
     fence::Fence,
     listing::{FirstNames, Page, PageRequest},
     name::LockName,
+    owner::Owner,
+    store::holder_among,
 };
 
 use crate::{
@@ -24,9 +29,9 @@ use crate::{
     keys::{LOCK_SUFFIX, LockPaths, QUEUE_SUFFIX, lock_files, name_of},
     lockfile::LockFile,
     queue,
-    record::{self, Seats},
+    record::{self, Identity, Seats},
     retry::retry,
-    seats,
+    seats::{self, SeatRecord},
 };
 
 /// The locks that are held or waited for, sorted by name. Changes nothing; where there is no directory, nothing is
@@ -36,9 +41,18 @@ pub(crate) fn inspect(directory: &Path, only: Option<&LockName>) -> Result<Vec<L
     let Some(name) = only else { return Ok(list(directory, &all)?.locks) };
     let mut found = Found(FirstNames::new(&all));
     let paths = LockPaths::of(directory, name);
-    found.lock_file(&paths.file, Some(name), seats::all)?;
+    found.lock_file(&paths.file, Some(name), |paths, at| seats::all(paths, at, queue::is_alive))?;
     found.queue(&paths.queue())?;
     Ok(found.into_page().locks)
+}
+
+/// Reads one holder, without the other seats and without the queue.
+pub(crate) fn find_holder(directory: &Path, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Failure> {
+    let all = PageRequest::default();
+    let mut found = Found(FirstNames::new(&all));
+    let own_seat = |paths: &LockPaths, at| Ok(Vec::from_iter(seats::of(paths, at, owner, queue::is_alive)?));
+    found.lock_file(&LockPaths::of(directory, name).file, Some(name), own_seat)?;
+    Ok(holder_among(found.into_page().locks, owner))
 }
 
 /// One page of the locks that are held or waited for.
@@ -51,7 +65,7 @@ pub(crate) fn list(directory: &Path, request: &PageRequest) -> Result<Page, Fail
         }
         let file_name = path.file_name().unwrap_or_default().as_encoded_bytes();
         if file_name.ends_with(LOCK_SUFFIX.as_bytes()) {
-            found.lock_file(&path, None, seats::readable)?;
+            found.lock_file(&path, None, |paths, at| seats::readable(paths, at, queue::is_alive))?;
         } else if file_name.ends_with(QUEUE_SUFFIX.as_bytes()) {
             found.queue(&path)?;
         }
@@ -121,7 +135,12 @@ struct Found<'a>(FirstNames<'a, LockState>);
 impl Found<'_> {
     /// Adds the holders that a lock's file shows. `asked` is the lock's name, if the caller knows it. A file that
     /// somebody has emptied shows neither the name nor its seats.
-    fn lock_file(&mut self, path: &Path, asked: Option<&LockName>, seated: seats::Search) -> Result<(), Failure> {
+    fn lock_file(
+        &mut self,
+        path: &Path,
+        asked: Option<&LockName>,
+        seated: impl FnOnce(&LockPaths, Identity) -> Result<Vec<(PathBuf, SeatRecord)>, Failure>,
+    ) -> Result<(), Failure> {
         let Some(lock) = LockFile::open_to_read(path)? else { return Ok(()) };
         let held = lock.is_held(path)?;
         let page = lock.page(path)?;
@@ -143,7 +162,7 @@ impl Found<'_> {
 
         // If another client has locked the file, it only looks at the seats, or is about to take one.
         let paths = LockPaths { name, file: path.to_owned() };
-        let found = seated(&paths, lock.identity(path)?, queue::is_alive)?;
+        let found = seated(&paths, lock.identity(path)?)?;
         let mut holders: Vec<Holder> = found.into_iter().map(|(_, record)| record.holder(seats)).collect();
         holders.sort_by_key(|holder| (holder.since_unix_ms, holder.slots.first().copied(), holder.owner));
         if !holders.is_empty() {

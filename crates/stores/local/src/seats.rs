@@ -21,10 +21,16 @@
 //! for a writer. Rejected: `LOCK_SH` on the lock's file, which does not show who holds, cannot count permits, and would
 //! be only half of what a seat's descriptor has to keep; a list of holders in one file, in which the dead would stay;
 //! locks on ranges of bytes, whose holders cannot be listed by name and which need `unsafe` or another crate.
+//!
+//! **To find free slots, a client reads every seat but its own.** It keeps those open, so their inodes prove that they are
+//! the files that it wrote. Rejected: remembering the seats of others, since an owner token can return with other slots
+//! in a file with the same inode; a table of slots, which older clients would not keep.
 
 use std::{
     fs,
+    os::unix::fs::DirEntryExt,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use fencepost_core::{
@@ -53,7 +59,7 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Seat {
     path: PathBuf,
-    inode: u64,
+    pub(crate) inode: u64,
     /// The flock on this file shows that the owner is alive.
     pub(crate) file: OwnedFd,
 }
@@ -93,11 +99,6 @@ impl SeatRecord {
 
     pub(crate) fn mode(&self) -> Mode {
         self.mode
-    }
-
-    /// The slots of its permits.
-    pub(crate) fn slots(&self) -> &[u32] {
-        &self.slots
     }
 
     /// The holder, for display. `seats` comes from the lock's own record, which has the current limit.
@@ -213,33 +214,69 @@ pub(crate) fn anyone(paths: &LockPaths, at: Identity) -> Result<Option<SeatRecor
 
 /// Removes the seat of an owner, if there is one. The owner learns of that by its watch.
 pub(crate) fn remove_of(paths: &LockPaths, at: Identity, owner: &Owner) -> Result<bool, Failure> {
-    let path = paths.seats().join(owner.to_string());
-    match read(&path, queue::lives)? {
-        Some(record) if record.of_file == (at.inode, at.born) => files::remove(&path),
-        _ => Ok(false),
+    of(paths, at, owner, queue::lives)?.map_or(Ok(false), |(path, _)| files::remove(&path))
+}
+
+/// Like [`all`], for the seat of one owner.
+pub(crate) fn of(
+    paths: &LockPaths,
+    at: Identity,
+    owner: &Owner,
+    lives: Lives,
+) -> Result<Option<(PathBuf, SeatRecord)>, Failure> {
+    seat_at(paths.seats().join(owner.to_string()), at, lives)
+}
+
+/// What a new claim needs to know of the seats.
+#[derive(Default)]
+pub(crate) struct Occupancy {
+    pub(crate) anyone: Option<SeatRecord>,
+    /// The slots of all permits.
+    pub(crate) slots: Vec<u32>,
+}
+
+/// Inspects the seats that belong to the lock's file `at`. `own_slots` returns those of this client's seat with an owner
+/// token and an inode.
+pub(crate) fn occupancy(
+    paths: &LockPaths,
+    at: Identity,
+    own_slots: impl Fn(&Owner, u64) -> Option<Arc<[u32]>>,
+) -> Result<Occupancy, Failure> {
+    let known = |entry: &fs::DirEntry| own_slots(&entry.file_name().to_str()?.parse().ok()?, entry.ino());
+    let mut found = Occupancy::default();
+    for entry in files::entries(&paths.seats())? {
+        let entry = entry?;
+        if found.anyone.is_some()
+            && let Some(slots) = known(&entry)
+        {
+            found.slots.extend_from_slice(&slots);
+        } else if let Some((_, record)) = seat_at(entry.path(), at, queue::lives)? {
+            found.slots.extend_from_slice(&record.slots);
+            found.anyone.get_or_insert(record);
+        }
     }
+    Ok(found)
 }
 
 type Lives = fn(&Path) -> Result<bool, Failure>;
-
-/// [`all`] or [`readable`].
-pub(crate) type Search = fn(&LockPaths, Identity, Lives) -> Result<Vec<(PathBuf, SeatRecord)>, Failure>;
 
 fn each(
     seats: &Path,
     at: Identity,
     lives: Lives,
 ) -> Result<impl Iterator<Item = Result<(PathBuf, SeatRecord), Failure>>, Failure> {
-    let seat_at = move |path: PathBuf| {
-        if files::is_unnamed(&path) {
-            let _ = lives(&path); // removes the file if its owner is dead; it may not have its permissions yet
-            return Ok(None);
-        }
-        // A seat that belongs to a removed lock file is lost, and its owner is about to learn that.
-        let record = read(&path, lives)?.filter(|record| record.of_file == (at.inode, at.born));
-        Ok(record.map(|record| (path, record)))
-    };
-    Ok(files::entries(seats)?.filter_map(move |entry| entry.and_then(|entry| seat_at(entry.path())).transpose()))
+    let seat = move |entry: fs::DirEntry| seat_at(entry.path(), at, lives);
+    Ok(files::entries(seats)?.filter_map(move |entry| entry.and_then(seat).transpose()))
+}
+
+fn seat_at(path: PathBuf, at: Identity, lives: Lives) -> Result<Option<(PathBuf, SeatRecord)>, Failure> {
+    if files::is_unnamed(&path) {
+        let _ = lives(&path); // removes the file if its owner is dead; it may not have its permissions yet
+        return Ok(None);
+    }
+    // A seat that belongs to a removed lock file is lost, and its owner is about to learn that.
+    let record = read(&path, lives)?.filter(|record| record.of_file == (at.inode, at.born));
+    Ok(record.map(|record| (path, record)))
 }
 
 /// The text of a seat; `None` if its owner is dead.

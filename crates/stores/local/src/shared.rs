@@ -16,7 +16,7 @@ use crate::{
     lockfile::LockFile,
     queue,
     record::Seats,
-    seats::{self, Seat, SeatRecord, SeatsLock},
+    seats::{self, Occupancy, Seat, SeatRecord, SeatsLock},
 };
 
 /// Whether a client has waited for its turn.
@@ -95,11 +95,11 @@ fn take_seat(
     let mode = claim.holding.wants()[0].mode;
     let at = lock.identity(&paths.file)?;
     let kind = lock.seats(paths)?;
-    let seated = match (kind, mode) {
-        (Seats::None, _) => Vec::new(),
+    let Occupancy { anyone, slots: taken } = match (kind, mode) {
+        (Seats::None, _) => Occupancy::default(),
         // A reader only needs to know the kind of the others.
-        (_, Mode::Shared) => seats::anyone(paths, at)?.into_iter().collect(),
-        _ => seats::all(paths, at, queue::lives)?.into_iter().map(|(_, record)| record).collect(),
+        (_, Mode::Shared) => Occupancy { anyone: seats::anyone(paths, at)?, slots: Vec::new() },
+        _ => seats::occupancy(paths, at, |owner, inode| client.claims.slots_of_seat(owner, inode, at))?,
     };
 
     // A new file has no mark, although the waiters of a removed one may still be there.
@@ -107,14 +107,14 @@ fn take_seat(
         && (kind == Seats::None || lock.read_status(&paths.file)?.may_have_waiters())
         && lock.has_waiters(&client.directory, paths)?;
     let waits = gives_way.then(|| queue::waiter_mode(paths)).transpose()?.flatten();
-    let limit = limit_for(mode, in_use_as(mode, kind, &seated, arrival, waits).as_ref(), arrival)?;
-    let holder = seated.first().map(|record| record.holder(kind));
+    let limit = limit_for(mode, in_use_as(mode, kind, anyone.as_ref(), arrival, waits).as_ref(), arrival)?;
+    let holder = anyone.map(|record| record.holder(kind));
     if gives_way {
         let ahead = Some(queue::length(paths)?);
         return Ok(Some(Tried::Busy(Contention { holder, ahead, ..Contention::default() })));
     }
 
-    let Some(slots) = free_slots(mode, limit, &seated) else {
+    let Some(slots) = free_slots(mode, limit, taken) else {
         return Ok(Some(Tried::Busy(Contention { holder, ..Contention::default() })));
     };
     let sent = Sent::now(&*client.clock);
@@ -176,8 +176,14 @@ pub(crate) fn refuse_semaphore(used: Mode) -> Result<(), Failure> {
 }
 
 /// Whether the name is in use as a lock or as a semaphore. The holders decide, or the waiters if nobody holds.
-fn in_use_as(wanted: Mode, seats: Seats, seated: &[SeatRecord], arrival: Arrival, waits: Option<Mode>) -> Option<Use> {
-    let stated = match (seated.first().map(SeatRecord::mode), arrival) {
+fn in_use_as(
+    wanted: Mode,
+    seats: Seats,
+    seated: Option<&SeatRecord>,
+    arrival: Arrival,
+    waits: Option<Mode>,
+) -> Option<Use> {
+    let stated = match (seated.map(SeatRecord::mode), arrival) {
         (Some(mode), _) => Some(mode),
         (None, Arrival::New) => waits,
         // The waiter itself uses the name, and the record still has the limit.
@@ -210,7 +216,7 @@ fn limit_for(mode: Mode, used: Option<&Use>, arrival: Arrival) -> Result<u32, Fa
 }
 
 /// The lowest free slots, none for a reader. `None` if there are too few.
-fn free_slots(mode: Mode, limit: u32, seated: &[SeatRecord]) -> Option<Vec<u32>> {
+fn free_slots(mode: Mode, limit: u32, taken: Vec<u32>) -> Option<Vec<u32>> {
     let Mode::Permits { count, .. } = mode else { return Some(Vec::new()) };
-    slots::free(seated.iter().flat_map(SeatRecord::slots).copied(), count, limit)
+    slots::free(taken, count, limit)
 }

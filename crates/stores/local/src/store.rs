@@ -11,13 +11,14 @@ use std::{
 use fencepost_core::{
     capabilities::{Capabilities, Class, FenceSource, FreedOnDeath, Order},
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     clock::Clock,
     diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
+    owner::Owner,
     pruning::Pruning,
     store::{BoxFuture, LossReporter, Store},
 };
@@ -143,6 +144,13 @@ impl Store for DirectoryStore {
         })
     }
 
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async move {
+            let found = listing::find_holder(&self.site.path, name, owner);
+            found.map_err(|failure| failure.into_error(Operation::Inspect, Some(name)))
+        })
+    }
+
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(async {
             listing::list(&self.site.path, request).map_err(|failure| failure.into_error(Operation::Inspect, None))
@@ -246,7 +254,7 @@ impl Cells for DirectoryStore {
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
-    use fencepost_core::{claim::Claimant, clock::BootClock, limits::Ttl, owner::Owner};
+    use fencepost_core::{claim::Claimant, clock::BootClock, limits::Ttl};
 
     use super::*;
     use crate::os;

@@ -8,7 +8,7 @@
 //! **The column `writer` tells the format.** An owner token of 20 bytes means format 1. A later format writes `{"v":2}`
 //! there, which older clients refuse. Rejected: a new column, which needs a migration and which they ignore.
 
-use std::time::Duration;
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
@@ -24,18 +24,23 @@ use crate::{
     client::Client,
     failure::{self, Failure},
     receipt::{self, Row, Window, column},
-    statements::{NOW, at, bytes, or_null},
+    statements::{NOW, among, at, bytes, or_null},
 };
 
 /// The first and the longest interval at which a task polls the cell that it waits for.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
-pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>, Error> {
-    find(client, key).await.map_err(of(key))
+pub(crate) async fn read(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Error> {
+    let shared = client.clone();
+    let together = move |keys: Vec<LockName>| {
+        let client = shared.clone();
+        async move { find_all(&client, &keys).await }
+    };
+    client.cell_reads.read(&client.home, key, find(client, key), together).await.map_err(of(key))
 }
 
 /// The plan of a statement needs the same permissions as the statement: here those to add a cell and to change one.
-pub(crate) async fn read_to_change(client: &Client, key: &LockName) -> Result<Option<Cell>, Error> {
+pub(crate) async fn read_to_change(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Error> {
     let plan = "EXPLAIN INSERT INTO fencepost_cells SELECT * FROM fencepost_cells AS other WHERE 1 = 0 \
                 ON DUPLICATE KEY UPDATE fencepost_cells.version = 0";
     client.connection.call(plan.to_owned()).await.map_err(of(key))?;
@@ -43,12 +48,21 @@ pub(crate) async fn read_to_change(client: &Client, key: &LockName) -> Result<Op
 }
 
 async fn find(client: &Client, key: &LockName) -> Result<Option<Cell>, Failure> {
+    Ok(find_all(client, std::slice::from_ref(key)).await?.remove(key))
+}
+
+async fn find_all(client: &Client, keys: &[LockName]) -> Result<HashMap<LockName, Cell>, Failure> {
     let text = format!(
-        "SELECT value, version, writer, expires_at - {NOW} DIV 1000 FROM fencepost_cells WHERE {} AND {}",
-        at(&client.namespace, key),
+        "SELECT value, version, writer, expires_at - {NOW} DIV 1000, name FROM fencepost_cells WHERE {} AND {}",
+        among(&client.namespace, keys),
         is_there()
     );
-    client.connection.read(text).await?.rows.first().map(cell).transpose()
+    let named = |row: &Row| {
+        let name: Vec<u8> = column(row, 4)?;
+        let key = keys.iter().find(|key| key.as_str().as_bytes() == name).ok_or_else(failure::unexpected_answer)?;
+        Ok((key.clone(), cell(row)?))
+    };
+    client.connection.read(text).await?.rows.iter().map(named).collect()
 }
 
 pub(crate) fn is_there() -> String {

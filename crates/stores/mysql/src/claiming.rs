@@ -113,7 +113,9 @@ async fn claim_and_signal(
                     client.waiters.remove(claim.owner(), claim.name());
                     Ok(Claimed::Busy(contention))
                 }
-                Ok(_) => claim_in_last_line(client, claim, patience).await,
+                Ok(Reply::InLine | Reply::Claimed(ClaimOutcome::Refused(_), _) | Reply::Released(_)) => {
+                    claim_in_last_line(client, claim, patience).await
+                }
                 Err(error) => Err(error),
             }
         }

@@ -8,7 +8,8 @@ use std::{
 
 use fencepost_core::{
     backoff::Backoff,
-    claim::{Claim, Holding},
+    cells::Cell,
+    claim::{Claim, Holding, LockState},
     claim_path::PathChoice,
     clock::{Clock, Moment, Sent},
     error::{Error, Operation},
@@ -29,8 +30,10 @@ use crate::{
     crowd::Entry,
     failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
     gate::Gate,
+    known_rows::{self, KnownRows},
     liveness_lock::LivenessLock,
     prepared::Statement,
+    reads::Reads,
     receipt::{Answer, column},
     signal_lock::{Signal, SignalLock},
     statements::{self, Version},
@@ -63,6 +66,10 @@ pub(crate) struct Client {
     /// The steps of all listings.
     pub(crate) listings: Lines,
     pub(crate) gates: PerLock<Gate<Entry>>,
+    pub(crate) known_rows: KnownRows,
+    pub(crate) cell_reads: Reads<Cell>,
+    pub(crate) lock_reads: Reads<Arc<LockState>>,
+    pub(crate) primary_checks: Reads<bool>,
     arrivals: Lines,
     changes: Lines,
     /// The changes that have met a conflict.
@@ -85,6 +92,10 @@ impl Client {
             table_lock: tokio::sync::Mutex::default(),
             listings: Lines::default(),
             gates: PerLock::default(),
+            known_rows: KnownRows::default(),
+            cell_reads: Reads::default(),
+            lock_reads: Reads::default(),
+            primary_checks: Reads::default(),
             arrivals: Lines::default(),
             changes: Lines::default(),
             lines: Lines::default(),
@@ -127,7 +138,7 @@ impl Client {
         Err(trail.conclude(failure::crowded()))
     }
 
-    /// Replaces the row that was `seen`, or [its front](statements::write). `None` if it has changed since.
+    /// Replaces the row that was `seen`, or [its front](statements::replace_front). `None` if it has changed since.
     pub(crate) async fn write(
         &self,
         name: &LockName,
@@ -138,9 +149,27 @@ impl Client {
         trail: &Trail,
     ) -> Result<Option<Version>, Error> {
         let versions = seen.version.zip(version).map(<[Version; 2]>::from);
-        let statement = statements::write(&self.namespace, name, versions, next, front_end);
+        let write = |others: &str| statements::write(&self.namespace, name, versions, next, others);
+        let others = statements::others_of(next);
+        let known = self.known_rows.get(name);
+        let is_known = versions.is_some_and(|[found, _]| found.number == known.version);
+        let statement = match (&others, front_end) {
+            (None, _) => write("NULL"),
+            (Some(front), Some(front_end)) => write(&statements::replace_front(front, front_end)),
+            (Some(others), None) => match is_known.then(|| known.edit_to(others)).flatten() {
+                Some(edit) => format!("{} AND CRC32(others) = {}", write(&edit), known.checksum),
+                None => write(&statements::bytes(others)),
+            },
+        };
+
         let written = self.change(statement, Delivery::Once, trail).await;
-        Ok(written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.map(|_| version.unwrap_or_default()))
+        if written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.is_none() {
+            return Ok(None);
+        }
+        if let (Some(version), None) = (version, front_end) {
+            self.known_rows.remember(name, version.number, &others.unwrap_or_default());
+        }
+        Ok(Some(version.unwrap_or_default()))
     }
 
     /// Adds to a record what its row does not show: the time since the read began, and the sessions that have ended.
@@ -249,7 +278,10 @@ impl Records for Client {
     async fn read(&self, name: &LockName) -> Result<Seen<Version>, Error> {
         let read = async {
             let sent = Sent::now(&*self.clock);
-            let row = self.connection.call(statements::read(&self.namespace, name)).await?.only_row()?;
+            let known = self.known_rows.get(name);
+            let others = known_rows::unless_known(&known.version.to_string(), &known.checksum.to_string());
+            let mut row = self.connection.call(statements::read(&self.namespace, name, &others)).await?.only_row()?;
+            self.known_rows.complete(name, &known, &mut row);
             self.up_to_date(statements::seen(&row, sent)?).await
         };
         read.await.map_err(|failure| failure.error(Operation::Claim, Some(name)))

@@ -28,9 +28,10 @@ use crate::{
     client::Client,
     cut::Cut,
     failure::{self, Failure},
+    known_rows::{KnownRow, unless_known},
     prepared::Template,
     receipt::{Row, column},
-    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, QUEUE_START, Version},
+    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, OTHERS_COLUMN, QUEUE_START, Version},
     templates::{self, ROW},
 };
 
@@ -41,8 +42,6 @@ const WHOLE: u64 = 1 << 24;
 /// By how much the reach grows if it was too short.
 const GROWTH: u64 = 3;
 const QUEUE_KEY: &[u8] = b"\"waiters\":";
-/// The place of the column `others` in a row.
-const OTHERS_COLUMN: usize = 9;
 
 /// The records of a client, as far as one operation needs them.
 pub(crate) struct Excerpts<'a> {
@@ -84,7 +83,13 @@ impl<'a> Excerpts<'a> {
         loop {
             let reach = *self.reach.lock();
             let sent = Sent::now(&*client.clock);
-            let row = client.connection.call(query(&client.namespace, name, owner, reach)).await?.only_row()?;
+            let known = client.known_rows.get(name);
+            let mut row =
+                client.connection.call(query(&client.namespace, name, owner, reach, &known)).await?.only_row()?;
+            let is_whole = row.get(OTHERS_COLUMN + 1) == Some(&mysql_async::Value::NULL);
+            if is_whole {
+                client.known_rows.complete(name, &known, &mut row);
+            }
             if let Some((seen, cut)) = parse(row, sent, owner)? {
                 *self.last.lock() = cut;
                 return client.up_to_date(seen).await;
@@ -154,12 +159,13 @@ pub(crate) fn close_before_queue(row: &mut Row, before: &[u8]) {
 
 /// Reads the time, and a row. Of a long queue, it returns the front, the bytes around the owner token or else the last
 /// ones, and the path of the token or else the number of waiters. That is null unless the queue is the row's last part.
-fn query(namespace: &Namespace, name: &LockName, owner: Option<Owner>, reach: u64) -> Template {
+fn query(namespace: &Namespace, name: &LockName, owner: Option<Owner>, reach: u64, known: &KnownRow) -> Template {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
         let is_long = is_long(":reach");
+        let whole = unless_known(":version", ":checksum");
         let center = format!("COALESCE(NULLIF(LOCATE(:token, others, {QUEUE_START}), 0), LENGTH(others))");
         format!(
-            "SELECT {NOW} AS now, {HOLDER_COLUMNS}, IF({is_long}, LEFT(others, {QUEUE_START} + :reach), others) AS front, \
+            "SELECT {NOW} AS now, {HOLDER_COLUMNS}, IF({is_long}, LEFT(others, {QUEUE_START} + :reach), {whole}) AS front, \
              IF({is_long}, SUBSTRING(others, GREATEST({center} - :reach, 1), 2 * :reach), NULL) AS around, \
              IF({is_long} AND RIGHT(others, 3) = '}}]}}' AND LOCATE('\"holders\":', others, {QUEUE_START}) = 0, \
              COALESCE(CAST({} AS CHAR), CAST(JSON_LENGTH({OTHERS}, '$.waiters') AS CHAR)), NULL) AS place \
@@ -168,7 +174,11 @@ fn query(namespace: &Namespace, name: &LockName, owner: Option<Owner>, reach: u6
         )
     });
     let token = owner.map_or_else(|| "nobody".to_owned(), |owner| owner.to_string());
-    templates::for_row(&TEXT, namespace, name).bytes(":token", token).number(":reach", reach)
+    templates::for_row(&TEXT, namespace, name)
+        .bytes(":token", token)
+        .number(":reach", reach)
+        .number(":version", known.version)
+        .number(":checksum", known.checksum.into())
 }
 
 /// A row, and what is left out of its queue.

@@ -13,6 +13,9 @@ pub(crate) const STORE: &str = "MySQL";
 pub(crate) const FENCE_ADVICE: &str =
     "set the column `fence` of the lock's row to a number just above every fence that a resource has seen";
 
+/// The advice on a missing permission.
+pub(crate) const GRANT_FOR_LOCKS: &str = "give the user the permissions that docs/stores/mysql.md lists";
+
 pub(crate) type Failure = fencepost_core::failure::Failure<Cause>;
 
 /// What the client can do about a failure by itself.
@@ -195,7 +198,7 @@ fn by_number(answer: &ServerError) -> Failure {
         ),
         1044 | 1142 | 1143 | 1227 | 1370 => {
             Failure::denied(format!("MySQL does not allow this user to do that: {}", message()))
-                .advise("give the user the permissions that docs/stores/mysql.md lists")
+                .advise(GRANT_FOR_LOCKS)
         }
         1820 | 1862 | 3118 | 4151 => Failure::denied(format!("MySQL has disabled this user: {}", message()))
             .advise("set a new password, or unlock the account"),

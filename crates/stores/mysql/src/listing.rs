@@ -6,6 +6,8 @@
 //! most, however many unused names the table has. Rejected: an index of the rows in use, which each free lock would
 //! have to write twice; a connection for listings, which a full server refuses.
 
+use std::sync::Arc;
+
 use fencepost_core::{
     claim::LockState,
     clock::Sent,
@@ -18,7 +20,7 @@ use crate::{
     client::Client,
     failure::{self, Failure},
     receipt::column,
-    statements::{self, COLUMNS, NOW, at, bytes},
+    statements::{self, COLUMNS, NOW, among, bytes},
 };
 
 /// The most rows that one statement examines.
@@ -26,12 +28,53 @@ const STEP: usize = 1000;
 /// A page with a limit ends after so many steps, also if it is not full.
 const STEPS_FOR_A_PAGE: usize = 10;
 
-pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
+pub(crate) async fn inspect(client: &Arc<Client>, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
     let Some(name) = only else { return Ok(list(client, &PageRequest::default()).await?.locks) };
-    let query = format!("SELECT {NOW}, {COLUMNS}, name FROM fencepost_locks WHERE {}", at(&client.namespace, name));
-    let mut states = read(client, query).await.map_err(|failure| failure.error(Operation::Inspect, only))?;
-    states.retain(LockState::is_in_use);
-    Ok(states)
+    let state = read_one(client, name, read_alone(client, name)).await;
+    let state = state.map_err(|failure| failure.error(Operation::Inspect, only))?;
+    Ok(state.filter(|state| state.is_in_use()).map(Arc::unwrap_or_clone).into_iter().collect())
+}
+
+/// Reads a lock together with those that other tasks want now, or else by `alone`.
+pub(crate) async fn read_one(
+    client: &Arc<Client>,
+    name: &LockName,
+    alone: impl Future<Output = Result<Option<Arc<LockState>>, Failure>>,
+) -> Result<Option<Arc<LockState>>, Failure> {
+    let shared = client.clone();
+    let together = move |names: Vec<LockName>| {
+        let client = shared.clone();
+        async move {
+            let states = read_named(&client, &names).await?;
+            Ok(states.into_iter().map(|state| (state.name.clone(), Arc::new(state))).collect())
+        }
+    };
+    client.lock_reads.read(&client.home, name, alone, together).await
+}
+
+pub(crate) async fn read_alone(client: &Client, name: &LockName) -> Result<Option<Arc<LockState>>, Failure> {
+    Ok(read_named(client, std::slice::from_ref(name)).await?.pop().map(Arc::new))
+}
+
+async fn read_named(client: &Client, names: &[LockName]) -> Result<Vec<LockState>, Failure> {
+    let rows = among(&client.namespace, names);
+    read(client, format!("SELECT {NOW}, {COLUMNS}, name FROM fencepost_locks WHERE {rows}")).await
+}
+
+/// Fails unless the server takes writes.
+pub(crate) async fn expect_primary(client: &Arc<Client>) -> Result<(), Failure> {
+    let any = LockName::new("primary").map_err(|_| failure::unexpected_answer())?;
+    let alone = async { Ok(Some(client.connection.stays_on_primary().await?)) };
+    let shared = client.clone();
+    let together = move |names: Vec<LockName>| {
+        let client = shared.clone();
+        async move {
+            let stays = client.connection.stays_on_primary().await?;
+            Ok(names.into_iter().map(|name| (name, stays)).collect())
+        }
+    };
+    let stays = client.primary_checks.read(&client.home, &any, alone, together).await?;
+    if stays == Some(true) { Ok(()) } else { Err(Failure::unavailable("the server is no longer the primary")) }
 }
 
 pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Error> {

@@ -54,7 +54,9 @@ pub(crate) async fn release(client: &Arc<Client>, holding: &Holding) -> Result<R
             client.signal(Signal::Release(signal_lock)); // the batch has woken this client's own waiters
             return Ok(release);
         }
-        Ok(_) => remove_from_row(client, holding, Known { is_waiter: true, has_waited }).await,
+        Ok(Reply::InLine | Reply::Claimed(..)) => {
+            remove_from_row(client, holding, Known { is_waiter: true, has_waited }).await
+        }
         Err(error) => Err(error),
     };
     client.wake_behind(holding);

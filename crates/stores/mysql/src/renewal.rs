@@ -1,5 +1,7 @@
 //! Renewing grants.
 
+mod together;
+
 use std::{collections::HashMap, sync::Arc};
 
 use fencepost_core::{
@@ -23,7 +25,7 @@ pub(crate) async fn renew(client: &Arc<Client>, claims: &[Arc<Claim>]) -> Vec<Re
     let ttl = claims.iter().map(|claim| claim.ttl.get()).min().unwrap_or_default();
     let mut answers = tokio::select! {
         biased;
-        answers = renew_in_batches(client, claims) => answers,
+        answers = renew_all(client, claims) => answers,
         () = table_lock::found(client, ttl) => {
             claims.iter().map(|claim| Err(of(claim)(failure::table_locked().outcome_unknown()))).collect()
         }
@@ -42,10 +44,19 @@ pub(crate) async fn renew(client: &Arc<Client>, claims: &[Arc<Claim>]) -> Vec<Re
     answers
 }
 
+async fn renew_all(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
+    let asked = client.clock.now();
+    let renewed = together::renew(client, claims).await;
+    let rest = claims.iter().zip(&renewed).filter(|(_, renewal)| renewal.is_none());
+    let rest: Vec<_> = rest.map(|(claim, _)| claim.clone()).collect();
+    let mut answers = renew_in_batches(client, &rest, asked).await.into_iter();
+    renewed.into_iter().filter_map(|renewal| renewal.map(Ok).or_else(|| answers.next())).collect()
+}
+
 /// Renews exclusive grants together, and each other one by itself. No statement needs the version of a row, so waiters
 /// that come and go cannot make it fail.
-async fn renew_in_batches(client: &Client, claims: &[Arc<Claim>]) -> Vec<Result<Renewal, Error>> {
-    let mut round = Round { client, asked: client.clock.now(), locked: HashMap::new(), is_table_locked: false };
+async fn renew_in_batches(client: &Client, claims: &[Arc<Claim>], asked: Moment) -> Vec<Result<Renewal, Error>> {
+    let mut round = Round { client, asked, locked: HashMap::new(), is_table_locked: false };
     let mut answers = Vec::with_capacity(claims.len());
     for alike in claims.chunk_by(|a, b| a.ttl == b.ttl && is_alone(a) && is_alone(b)) {
         for batch in alike.chunks(BATCH) {

@@ -41,6 +41,8 @@ pub(crate) const TOUCH_TABLE: &str = "UPDATE fencepost_locks SET version = versi
 
 pub(crate) const COLUMNS: &str = "version, served, fence, owner, ttl, since, expires_at, claimant, others";
 pub(crate) const HOLDER_COLUMNS: &str = "version, served, fence, owner, ttl, since, expires_at, claimant";
+/// The place of the column `others` in a row that begins with the time.
+pub(crate) const OTHERS_COLUMN: usize = 9;
 /// Where the queue begins in the column `others`; zero if there is none. A label cannot have these bytes.
 pub(crate) const QUEUE_START: &str = "LOCATE('\"waiters\":', others)";
 /// The column `others` as the functions for JSON need it.
@@ -100,13 +102,20 @@ pub(crate) fn at(namespace: &Namespace, name: &LockName) -> String {
     format!("namespace = {} AND name = {}", bytes(namespace.as_str()), bytes(name.as_str()))
 }
 
+/// The condition for the rows of these names.
+pub(crate) fn among(namespace: &Namespace, names: &[LockName]) -> String {
+    let names = list(names.iter().map(|name| bytes(name.as_str())));
+    format!("namespace = {} AND name IN ({names})", bytes(namespace.as_str()))
+}
+
 fn list(values: impl Iterator<Item = String>) -> String {
     values.collect::<Vec<_>>().join(", ")
 }
 
-/// Reads the whole of one row. The reply has the time also if there is no row.
-pub(crate) fn read(namespace: &Namespace, name: &LockName) -> String {
-    format!("SELECT {NOW}, {COLUMNS} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {}", at(namespace, name))
+/// Reads one row, with the expression `others` for that column. The reply has the time also if there is no row.
+pub(crate) fn read(namespace: &Namespace, name: &LockName, others: &str) -> String {
+    let row = at(namespace, name);
+    format!("SELECT {NOW}, {HOLDER_COLUMNS}, {others} FROM (SELECT 1) AS one LEFT JOIN fencepost_locks ON {row}")
 }
 
 /// The fence of a lock that this claim has just got, if it still holds it.
@@ -206,36 +215,21 @@ pub(crate) fn read_liveness_locks(liveness_locks: &[LivenessLock]) -> String {
 /// Stores the next state of a lock. `versions` has the version that was read and the next one, and the statement
 /// changes the row only if it still has the former. Without `versions`, it inserts a new row.
 ///
-/// With `front_end`, the record has only the front of the queue, and the row [keeps the rest](replace_front).
+/// `others` is an expression for [that column](others_of).
 pub(crate) fn write(
     namespace: &Namespace,
     name: &LockName,
     versions: Option<[Version; 2]>,
     record: &Record,
-    front_end: Option<usize>,
+    others: &str,
 ) -> String {
-    // An exclusive holder has columns of its own, which are null for any other kind of holder.
-    let exclusive = match &record.holders[..] {
-        [holder] if holder.mode == Mode::Exclusive => Some(holder),
-        _ => None,
-    };
+    let exclusive = exclusive_holder(record);
     let number = |part: fn(&StoredHolder) -> u64| or_null(exclusive.map(|holder| part(holder).to_string()));
     let owner = or_null(exclusive.map(|holder| bytes(holder.owner.as_bytes())));
     let ttl = number(|holder| holder.ttl);
     let since = number(|holder| holder.since);
     let expires = number(|holder| holder.expires);
     let claimant = or_null(exclusive.map(|holder| json(&holder.claimant)));
-
-    let others = Others {
-        v: Format,
-        limit: record.limit,
-        holders: if exclusive.is_some() { Vec::new() } else { record.holders.clone() },
-        waiters: record.waiters.clone(),
-    };
-    let others = match front_end {
-        Some(front_end) => replace_front(&others, front_end),
-        None => or_null((!others.is_empty()).then(|| json(&others))),
-    };
     let fence = record.fence;
 
     let Some([found, next]) = versions else {
@@ -259,6 +253,25 @@ pub(crate) fn write(
     )
 }
 
+/// An exclusive holder has columns of its own, which are null for any other kind of holder.
+fn exclusive_holder(record: &Record) -> Option<&StoredHolder> {
+    match &record.holders[..] {
+        [holder] if holder.mode == Mode::Exclusive => Some(holder),
+        _ => None,
+    }
+}
+
+/// The column `others` of a record; `None` stands for null. Serializing cannot fail, since all keys are strings.
+pub(crate) fn others_of(record: &Record) -> Option<Vec<u8>> {
+    let others = Others {
+        v: Format,
+        limit: record.limit,
+        holders: if exclusive_holder(record).is_some() { Vec::new() } else { record.holders.clone() },
+        waiters: record.waiters.clone(),
+    };
+    (!others.is_empty()).then(|| serde_json::to_vec(&others).unwrap_or_default())
+}
+
 /// An expression for the column `others` in which `front` replaces the first `front_end` bytes, so that a client need
 /// not read or send all of a long queue. `front` must have a waiter, because its JSON has to end with the queue.
 ///
@@ -271,11 +284,10 @@ pub(crate) fn write(
 /// the rest of the column                  ,C,D]}
 /// the result               {…,"waiters":[B,C,D]}
 /// ```
-fn replace_front(front: &Others, front_end: usize) -> String {
-    let closed = hex_json(front);
-    let left_open = &closed[..closed.len() - hex::encode("]}").len()];
+pub(crate) fn replace_front(front: &[u8], front_end: usize) -> String {
+    let left_open = bytes(&front[..front.len() - "]}".len()]);
     let rest_start = front_end + 1; // SQL counts from 1
-    format!("CONCAT(x'{left_open}', SUBSTRING(others, {rest_start}))")
+    format!("CONCAT({left_open}, SUBSTRING(others, {rest_start}))")
 }
 
 /// JSON as a literal.
@@ -297,7 +309,7 @@ pub(crate) fn seen(row: &Row, sent: Sent) -> Result<Seen<Version>, Failure> {
 
     // A negative number or a text that is no JSON: somebody else wrote it.
     let read = || -> Option<_> {
-        let others: Option<Vec<u8>> = column(row, 9).ok()?;
+        let others: Option<Vec<u8>> = column(row, OTHERS_COLUMN).ok()?;
         let others: Others = others.map_or(Some(Others::default()), |text| serde_json::from_slice(&text).ok())?;
         let fence = column(row, 3).ok()?;
         let mut holders = others.holders;
@@ -321,7 +333,7 @@ pub(crate) fn seen(row: &Row, sent: Sent) -> Result<Seen<Version>, Failure> {
     };
 
     read().ok_or_else(|| {
-        let later = column::<Vec<u8>>(row, 9).ok().and_then(|others| Format::later(&others));
+        let later = column::<Vec<u8>>(row, OTHERS_COLUMN).ok().and_then(|others| Format::later(&others));
         later.map_or_else(failure::foreign, |later| later.failure())
     })
 }

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     cleanup::Cleanup,
     clock::Clock,
     diagnosis::Finding,
@@ -14,6 +14,7 @@ use fencepost_core::{
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
+    owner::Owner,
     pruning::Pruning,
     record::records,
     store::{BoxFuture, LossReporter, Store},
@@ -26,8 +27,8 @@ use crate::{
     config::{Mode, MysqlConfig},
     diagnosis,
     excerpt::Excerpts,
-    failure::{self, Failure, STORE},
-    listener, listing, pruning, release, renewal, session,
+    failure::{self, STORE},
+    holder, listener, listing, pruning, release, renewal, session,
 };
 
 /// Keeps locks in a MySQL or MariaDB table. Dropping it stops its background work, so its locks expire after their TTL,
@@ -45,6 +46,7 @@ pub fn capabilities() -> Capabilities {
         scope: "one primary, or semi-synchronous replicas",
         fence: FenceSource::Issued("the clock and the last fence in the lock's row"),
         wakes_by: "GET_LOCK on the one before; polls behind a proxy",
+        reads_at_once: 1000, // they share a few queries
         ..engine::capabilities(STORE, "mysql://HOST/DATABASE")
     }
 }
@@ -115,6 +117,14 @@ impl Store for MysqlStore {
         Box::pin(listing::inspect(&self.client, only))
     }
 
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async {
+            holder::find(&self.client, name, owner)
+                .await
+                .map_err(|failure| failure.error(Operation::Inspect, Some(name)))
+        })
+    }
+
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {
         Box::pin(listing::list(&self.client, request))
     }
@@ -151,11 +161,7 @@ impl Store for MysqlStore {
 
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async {
-            let demoted = || Failure::unavailable("the server is no longer the primary");
-            let stays = self.client.connection.stays_on_primary().await;
-            stays
-                .and_then(|stays| stays.then_some(()).ok_or_else(demoted))
-                .map_err(|failure| failure.error(Operation::Inspect, None))
+            listing::expect_primary(&self.client).await.map_err(|failure| failure.error(Operation::Inspect, None))
         })
     }
 

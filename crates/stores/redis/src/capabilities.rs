@@ -23,6 +23,7 @@ pub fn capabilities() -> Capabilities {
         permits: true,
         several: true,
         cells: true,
+        reads_at_once: 250,
         ..Capabilities::new(STORE, "redis://HOST:PORT")
     }
 }

@@ -9,7 +9,8 @@ use fencepost_core::{
     fence::Fence,
     listing::{FirstNames, Page, PageRequest},
     name::LockName,
-    owner::OWNER_BYTES,
+    owner::{OWNER_BYTES, Owner},
+    store::holder_among,
 };
 use redis::{FromRedisValue, Pipeline, Value, cmd, pipe};
 
@@ -38,6 +39,33 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     match only {
         Some(name) => read_locks(client, std::slice::from_ref(name), |_| Err(failure::foreign())).await,
         None => Ok(list(client, &PageRequest::default()).await?.locks),
+    }
+}
+
+/// Reads one holder, without the others and without the queue.
+pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Failure> {
+    let key = client.keys.lock(name);
+    let fields = [SharedHead::FIELD.to_owned(), owner.to_string()];
+    let mut reads = pipe();
+    reads.cmd("TIME").cmd("GET").arg(&key).cmd("PTTL").arg(&key);
+    for field in &fields {
+        reads.cmd("HGET").arg(&key).arg(field);
+    }
+    let mut answers = client.servers.read(&key, &reads).await?.into_iter();
+    let now_unix_ms = server_time(answers.next())?;
+
+    // The answers of the wrong type are errors. So is `HGET` for a user that may only list locks.
+    let lock = answers.next().as_ref().and_then(text).map(Vec::from);
+    let key_left = match answers.next() {
+        Some(Value::Int(left)) => u64::try_from(left).ok().map(Duration::from_millis),
+        _ => return Ok(holder_among(inspect(client, Some(name)).await?, owner)),
+    };
+    let shared = fields.into_iter().zip(answers).filter_map(|(field, value)| Some((field, text(&value)?.to_owned())));
+    let found = Found { lock, shared: shared.collect(), key_left, ..Found::default() };
+    match holder_among(found.state(name, now_unix_ms).into_iter().collect(), owner) {
+        Some(holder) => Ok(Some(holder)),
+        // Only the whole lock shows whether the holder is missing, or something else is wrong.
+        None => Ok(holder_among(inspect(client, Some(name)).await?, owner)),
     }
 }
 
@@ -136,6 +164,7 @@ fn ask_for(reads: &mut Pipeline, [lock, queue, waiters]: &[String; 3]) {
 }
 
 /// The values of one lock's keys.
+#[derive(Default)]
 struct Found {
     lock: Option<Vec<u8>>,
     /// Readers or holders of permits, by their owner tokens, and the [`SharedHead`].

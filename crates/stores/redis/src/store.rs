@@ -5,13 +5,14 @@ use std::{fmt, sync::Arc};
 use fencepost_core::{
     capabilities::Capabilities,
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::LockName,
+    owner::Owner,
     pruning::Pruning,
     scheme::Opening,
     store::{BoxFuture, LossReporter, Store},
@@ -129,6 +130,13 @@ impl Store for RedisStore {
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
         Box::pin(release::release(&self.client, holding))
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async move {
+            let holder = listing::find_holder(&self.client, name, owner).await;
+            holder.map_err(|failure| failure.error(Operation::Inspect, Some(name)))
+        })
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {

@@ -305,6 +305,8 @@ fn zookeeper_a_crowd_is_served_through_faults() {
             };
 
             a_crowd_is_served(site, 4, 14_000, faults).await;
+            // The reunion breaks connections, which can start another election.
+            assert!(ensemble.serves_within(Duration::from_secs(60)).await);
             nothing_is_left(site).await;
             Ok(())
         })

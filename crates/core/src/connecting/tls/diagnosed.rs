@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use super::Policy;
 use crate::{
+    claim::Holder,
     diagnosis::Finding,
     error::Error,
     layer::StoreLayer,
+    name::LockName,
+    owner::Owner,
     store::{BoxFuture, Store},
 };
 
@@ -28,6 +31,10 @@ struct WithFinding {
 impl StoreLayer for WithFinding {
     fn inner(&self) -> &dyn Store {
         &*self.store
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        self.store.find_holder(name, owner)
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {

@@ -60,6 +60,7 @@ impl SystemCalls {
 pub(crate) struct Counter {
     pub(crate) round_trips: Arc<AtomicU64>,
     pub(crate) bytes: Arc<AtomicU64>,
+    pub(crate) reply_bytes: Arc<AtomicU64>,
     answered: Arc<AtomicBool>,
 }
 
@@ -83,7 +84,10 @@ impl Counter {
                     // Several writes in a row are one request.
                     requests.round_trips.fetch_add(u64::from(requests.answered.swap(false, Relaxed)), Relaxed);
                 });
-                pass(&server, &client, move |_| answers.answered.store(true, Relaxed));
+                pass(&server, &client, move |length| {
+                    answers.reply_bytes.fetch_add(length, Relaxed);
+                    answers.answered.store(true, Relaxed);
+                });
             }
         });
         address

@@ -1,6 +1,6 @@
 //! What locks cost the client in figures that other load on the machine does not change: round trips, bytes sent,
 //! allocations, system calls and memory. [`server`] counts flushes and statements, and [`instructions`] the server's
-//! instructions. A test fails when a count rises. If it falls, lower the limit.
+//! instructions. [`growth`] compares two sizes. A test fails when a count rises. If it falls, lower the limit.
 //!
 //! Load makes an operation last longer, so more heartbeats and timers fall into it. So a test takes the least of
 //! several rounds, and goes on with more rounds while a count is above its limit. Load can also lower a count: requests
@@ -10,6 +10,7 @@
 
 mod callgrind;
 mod counters;
+mod growth;
 mod instructions;
 mod server;
 mod valgrind;
@@ -102,7 +103,8 @@ fn mariadb_costs_no_more() {
     let limit = [2, 2500, 68, 3]; // each character of the host's name adds 8 bytes
     let _turn = ONE_AT_A_TIME.lock();
     let counter = Counter::default();
-    let url = patient(&counter.url(&server.url(), server.address()));
+    // From version 11.4 on, MariaDB offers TLS by default, which has its own costs.
+    let url = patient(&counter.url(&server.url(), server.address())) + "&sslmode=disable";
     let runtime = runtime();
     let locks = runtime.block_on(Locks::open(&url)).unwrap().for_efficiency();
     let calls = SystemCalls::of_this_thread();

@@ -36,6 +36,27 @@ async fn foreign_keys_neither_block_nor_count() {
     assert_eq!(keys(&cluster, "fencepost/locks/x/").len(), 6, "the strays stay");
 }
 
+/// A client with many claims at one lock lists the queue by other code.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
+async fn foreign_keys_do_not_block_a_long_queue() {
+    let cluster = EtcdCluster::start(1);
+    let store = client(&cluster).await;
+    cluster.etcdctl(&["put", "fencepost/locks/x/readme", "somebody's"]);
+    let holder = take(&store, "x", TTL).await;
+    let mut waiters = Vec::new();
+    for _ in 0..40 {
+        let waiter = claim("x", TTL);
+        waiters.push((queue(&store, &waiter).await, waiter));
+    }
+
+    _ = release(&store, &holder).await;
+    for (turn, waiter) in waiters {
+        within(SOON, "the turn", turn).await.unwrap().unwrap();
+        _ = release(&store, &waiter).await;
+    }
+}
+
 /// A waiter that checked only the key before its own would believe that it holds the lock. Jepsen found this in etcd's
 /// own locks: <https://jepsen.io/analyses/etcd-3.4.3>.
 #[tokio::test(flavor = "multi_thread")]

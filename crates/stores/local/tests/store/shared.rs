@@ -357,3 +357,20 @@ async fn the_highest_limit_is_a_limit_like_others() {
         assert_eq!(&*granted(&store, &permits(1, u32::MAX)).await.slots, [slot]);
     }
 }
+
+/// A client does not read its own seats, so it must tell them from another file with the same owner token.
+#[tokio::test]
+async fn f3_a_seat_that_another_client_has_taken_anew_counts_with_its_new_slots() {
+    let scene = Scene::new();
+    let (store, other) = (scene.store(), scene.store());
+    let claims: Vec<_> = (0..8).map(|_| permits(1, 20)).collect();
+    for claim in &claims {
+        granted(&store, claim).await;
+    }
+    for claim in &claims {
+        assert_eq!(other.release(&claim.holding).await.unwrap(), Release::Released);
+        let two = Want { name: claim.name().clone(), mode: Mode::Permits { count: 2, of: 20 } };
+        granted(&other, &Claim { holding: Holding::one(two, *claim.owner()), ..claim.clone() }).await;
+    }
+    assert_eq!(&*granted(&store, &permits(4, 20)).await.slots, [16, 17, 18, 19]);
+}

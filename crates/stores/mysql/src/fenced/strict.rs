@@ -179,7 +179,7 @@ impl StrictTable {
             run(&connection, config, statements).await
         };
 
-        installed.await.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
+        installed.await.map_err(|failure| url.redact(table_error(failure)))
     }
 
     /// Returns whether the table is already strict, with its fences in this column. Its triggers may be out of date.
@@ -207,7 +207,7 @@ impl StrictTable {
         let config = &MysqlConfig::from_url(url.clone())?;
         let connection = Connection::new(config, BootClock::shared())?;
         let removed = run(&connection, config, self.removal_statements()).await;
-        removed.map_err(|failure| url.redact(failure.error(Operation::Update, None)))
+        removed.map_err(|failure| url.redact(table_error(failure)))
     }
 
     async fn primary_key(&self, connection: &Connection) -> Result<Vec<String>, Failure> {
@@ -254,6 +254,17 @@ impl StrictTable {
     fn checksum(&self) -> u32 {
         crc32fast::hash(format!("{}.{}", self.table, self.column).as_bytes())
     }
+}
+
+/// The error of a change to a user's table, for which the permissions for locks are not enough.
+fn table_error(mut failure: Failure) -> Error {
+    if failure.advice() == Some(crate::failure::GRANT_FOR_LOCKS) {
+        failure = failure.advise(
+            "use an administrator's account, or one with `GRANT ALL` on this database; on MySQL, it also needs `SELECT` on \
+             `performance_schema`, and `SYSTEM_USER` to replace what `root` has created",
+        );
+    }
+    failure.error(Operation::Update, None)
 }
 
 async fn run(connection: &Connection, config: &MysqlConfig, statements: Vec<String>) -> Result<(), Failure> {

@@ -32,6 +32,7 @@ mod diagnosis;
 mod distance;
 mod failover;
 mod fenced;
+mod many_holders;
 mod migrating;
 mod prepared;
 mod primaries;

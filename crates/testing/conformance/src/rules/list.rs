@@ -170,6 +170,7 @@ rules! { $
     }
     listing {
         pages_have_each_lock_once_in_the_order_of_names: Store;
+        o2_an_owner_token_finds_only_its_own_grant: Store;
     }
     long_queues {
         w3_a_long_queue_keeps_its_order: Store;

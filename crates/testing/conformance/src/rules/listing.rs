@@ -1,10 +1,13 @@
-//! Listings in pages.
+//! Listings in pages, and of one holder.
 
-use fencepost_core::listing::PageRequest;
+use fencepost_core::{
+    claim::{Holder, Mode},
+    listing::PageRequest,
+};
 
 use crate::{
     site::{Site, Verdict},
-    steps::{LONG, claim, granted, name, passed, queue, store},
+    steps::{LONG, claim, claim_as, granted, name, passed, queue, release, store},
 };
 
 /// These sort otherwise when they are encoded or hashed, or are wildcards of some store.
@@ -39,5 +42,37 @@ pub async fn pages_have_each_lock_once_in_the_order_of_names(site: &dyn Site) ->
     }
     let beyond = store.list(&PageRequest::new(2).prefix("a").after(name("c"))).await.expect("a page");
     assert_eq!(beyond.locks, []);
+    Ok(())
+}
+
+pub async fn o2_an_owner_token_finds_only_its_own_grant(site: &dyn Site) -> Verdict {
+    let store = store(site).await;
+    let capabilities = site.capabilities();
+    let permit = Mode::Permits { count: 2, of: 4 };
+    let timeless = |holder: Holder| Holder { expires_in: holder.expires_in.map(|_| LONG), ..holder };
+    for (lock, mode, holders, wanted) in [
+        ("alone", Mode::Exclusive, 1, Mode::Exclusive),
+        ("read", Mode::Shared, 2 * usize::from(capabilities.shared), Mode::Exclusive),
+        ("permits", permit, 2 * usize::from(capabilities.permits), permit),
+    ] {
+        let claims: Vec<_> = (0..holders).map(|_| claim_as(lock, LONG, mode)).collect();
+        let Some(first) = claims.first() else { continue };
+        for claim in &claims {
+            granted(&store, claim).await;
+        }
+        let waiter = claim_as(lock, LONG, wanted);
+        let _turn = queue(&store, &waiter).await;
+
+        let find = async |lock, owner| store.holder(&name(lock), owner).await.expect("an answer").map(timeless);
+        let listed = store.inspect(Some(&name(lock))).await.expect("a listing").remove(0).holders;
+        for claim in &claims {
+            let expected = listed.iter().find(|holder| holder.owner == Some(*claim.owner())).expect("it is listed");
+            assert_eq!(find(lock, claim.owner()).await, Some(timeless(expected.clone())));
+        }
+        assert_eq!(find(lock, waiter.owner()).await, None, "a waiter holds nothing");
+        assert_eq!(find("another", first.owner()).await, None);
+        _ = release(&store, first).await;
+        assert_eq!(find(lock, first.owner()).await, None, "it has released the lock");
+    }
     Ok(())
 }

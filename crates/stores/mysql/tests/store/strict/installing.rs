@@ -89,6 +89,23 @@ async fn only_a_damaged_table_is_installed_again_on_mysql() {
     assert!(super::install(&server, "plain").await.unwrap_err().contains("performance_schema"));
 }
 
+#[tokio::test]
+#[ignore = "needs MariaDB"]
+async fn the_advice_on_a_missing_permission_lets_a_user_fence_its_table() {
+    let server = MysqlServer::start();
+    server.sql(
+        "SET GLOBAL log_bin_trust_function_creators = 1; CREATE TABLE orders (id INT PRIMARY KEY); \
+         CREATE USER shop; GRANT SELECT, INSERT, UPDATE, DELETE ON test.* TO shop",
+    );
+    let url = StoreUrl::parse(&format!("mysql://shop@{}/test?timeout=1m", server.address())).unwrap();
+    let orders = FencedTable::new("orders").unwrap().strict();
+
+    let error = orders.install(url.clone()).await.unwrap_err();
+    assert!(error.to_string().contains("`GRANT ALL` on this database"), "{error}");
+    server.sql("GRANT ALL ON test.* TO shop");
+    orders.install(url).await.unwrap();
+}
+
 async fn only_a_damaged_table_is_installed_again(server: &MysqlServer) {
     server.sql(
         "CREATE TABLE orders (id INT PRIMARY KEY, customer INT); CREATE TABLE plain (a INT, b INT, PRIMARY KEY (b, a)); \

@@ -23,6 +23,7 @@ from fencepost._scheduled import Tick, current_tick
 from fencepost._values import EMPTY
 from fencepost.errors import (
     Busy,
+    CommitUnknown,
     Denied,
     Error,
     Invalid,
@@ -43,6 +44,7 @@ __all__ = [
     "EMPTY",
     "Busy",
     "Cell",
+    "CommitUnknown",
     "Denied",
     "Election",
     "Error",

@@ -1,18 +1,13 @@
 """The statements of `transaction_lock`, whichever library sends them. It takes PostgreSQL's advisory locks.
 
 A `Request` usually begins with one plain query, which waits for all locks if the call has no wait timeout, and
-otherwise tries them, all or none. If that doesn't settle it, or the names are too many for a try, it sends a DO block
-that waits with a limit. The block comes second because the server compiles it for each call.
-
-The block waits in a subtransaction. When `lock_timeout` ends the wait, the rollback restores that setting, and releases
-the earlier locks of the call and a lock that was granted at the last moment, while the transaction goes on. Rejected: a
-savepoint, which needs another round trip or logs each timeout as an error.
+otherwise tries them, all or none. If that doesn't settle it, or the names are too many for a try, it sends the DO block
+of `lock_wait.sql`, which waits with a limit. The block comes second because the server compiles it for each call.
 
 The server waits, so waiters are served in order and wake at once. Python's drivers cancel the statement of a cancelled
-caller. sqlx does not, so the same wait in Rust (`lock_wait.sql`) is short and repeated. Rejected: polling.
+caller. sqlx does not, so the same wait in Rust is short and repeated. Rejected: polling.
 
-The statements have a fixed set of texts. `pg_stat_statements` ignores the literals of a SELECT, but not those of a DO
-block. So settings carry the block's arguments and its answer.
+The statements have a fixed set of texts, so that they do not flood `pg_stat_statements`.
 """
 
 from __future__ import annotations
@@ -27,6 +22,7 @@ from typing import Any
 from fencepost import _native, _transactions
 from fencepost._greenlets import current_hub
 from fencepost._options import Deadline, Span
+from fencepost._tables import SHARED
 from fencepost.errors import Busy, Invalid, Unsupported
 
 Send = Callable[[Sequence[str], "Sequence[object] | None"], Sequence[Sequence[Any]]]
@@ -41,37 +37,13 @@ _LONGEST_WAIT = 24 * 60 * 60
 _POLL_INTERVAL = 0.02
 
 # Functions are qualified, since the user's search_path could find those of another role.
-_REFUSALS = """
-    WHEN pg_catalog.pg_is_in_recovery() THEN 'standby'
-    WHEN pg_catalog.current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN 'snapshot'"""
+_REFUSALS = SHARED["lock_refusal"]
 _HAS_TIMEOUTS = """
     WHEN pg_catalog.current_setting('lock_timeout') <> '0' OR pg_catalog.current_setting('statement_timeout') <> '0'
     THEN 'later'"""
 _MAY_TAKE_SESSION_LOCKS = """
     pg_catalog.has_function_privilege('pg_catalog.pg_try_advisory_lock(bigint)', 'EXECUTE') AND
     pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock(bigint)', 'EXECUTE')"""
-# After a refusal, the block gets no keys.
-_ARGUMENTS = f"""SELECT pg_catalog.set_config('fencepost.wait', {{}}, true), pg_catalog.set_config('fencepost.keys',
-    CASE pg_catalog.set_config('fencepost.answer', CASE {_REFUSALS} ELSE 'taken' END, true)
-    WHEN 'taken' THEN {{}} ELSE '{{{{}}}}' END, true)"""
-# It answers with the key that is busy. It ends before `statement_timeout` would abort the transaction.
-# The server plans an expression at its first use, so keep all that a free lock does not need below CONTINUE.
-_WAIT_WITH_LIMIT = """DO $$ DECLARE key bigint; wait_ms bigint; own_timeout text; BEGIN
-FOREACH key IN ARRAY pg_catalog.current_setting('fencepost.keys')::bigint[] LOOP
-    CONTINUE WHEN pg_catalog.pg_try_advisory_xact_lock(key);
-    wait_ms := pg_catalog.ceil(1000::float8 * pg_catalog.date_part('epoch',
-        pg_catalog.statement_timestamp() - pg_catalog.clock_timestamp() + least(
-            pg_catalog.current_setting('fencepost.wait')::interval,
-            nullif(pg_catalog.current_setting('statement_timeout')::interval, '0') / 2::float8)));
-    IF wait_ms <= 0 THEN RAISE lock_not_available; END IF;
-    own_timeout := pg_catalog.current_setting('lock_timeout');
-    PERFORM pg_catalog.set_config('lock_timeout', wait_ms::text, true);
-    PERFORM pg_catalog.pg_advisory_xact_lock(key);
-    PERFORM pg_catalog.set_config('lock_timeout', own_timeout, true);
-END LOOP;
-EXCEPTION WHEN lock_not_available THEN PERFORM pg_catalog.set_config('fencepost.answer', key::text, true);
-END $$"""
-_ANSWER = "SHOW fencepost.answer"
 
 
 class Request:
@@ -119,15 +91,15 @@ class Request:
             count = 1 << (len(self._keys) - 1).bit_length()
             return [_wait_for_all(self._marker, count)], self._keys + self._keys[-1:] * (count - len(self._keys))
         if is_first and len(self._keys) == 1:
-            return [_try_one(self._marker)], self._keys
+            return [SHARED["lock_try"].replace("$1", self._marker.format(1))], self._keys
         if is_first and len(self._keys) <= _MAX_TRIED:
             query, places = _with_parameters(_try_all_or_none(len(self._keys)), self._marker)
             return [query], [self._keys[place] for place in places]
         wait_ms = math.ceil((self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0) * 1000)
         values = [f"{wait_ms:d} ms", "{" + ",".join(map(str, self._keys)) + "}"]
-        if self.sends_scripts:
-            return [_ARGUMENTS.format(*(f"'{value}'" for value in values)), _WAIT_WITH_LIMIT, _ANSWER], None
-        return [_ARGUMENTS.format(*map(self._marker.format, (1, 2))), _WAIT_WITH_LIMIT, _ANSWER], values
+        wait, keys = (f"'{value}'" for value in values) if self.sends_scripts else map(self._marker.format, (1, 2))
+        arguments = SHARED["lock_arguments"].replace("$1", wait).replace("$2", keys)
+        return [arguments, SHARED["lock_wait"], SHARED["lock_answer"]], None if self.sends_scripts else values
 
     def note(self, answer: str) -> None:
         """Raise if the server has refused the locks, or if the wait timeout has expired.
@@ -137,6 +109,8 @@ class Request:
         """
         if answer == "taken":
             self.goes_on = False
+        elif answer == "outside" or not answer:
+            raise outside_transaction("begin one first")
         elif answer == "standby":
             raise Invalid("this server is a standby, where the lock would exclude nobody; connect to the primary")
         elif answer == "snapshot":
@@ -147,12 +121,6 @@ class Request:
         elif answer != "denied" and self._deadline.has_passed():
             name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
             raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
-
-
-def _try_one(marker: str) -> str:
-    """Return a query that answers 'later' if the lock is busy."""
-    taken = f"pg_catalog.pg_try_advisory_xact_lock(CAST({marker.format(1)} AS bigint))"
-    return f"SELECT CASE {_REFUSALS} WHEN {taken} THEN 'taken' ELSE 'later' END"
 
 
 @functools.lru_cache(32)

@@ -10,16 +10,17 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from fencepost import _django_connections, _native
+from fencepost._atomic_blocks import hear_from_sync_caller
 from fencepost._callers import current_caller
 from fencepost._calls import run_async as run
 from fencepost._decorators import NameFrom, Naming, is_success, working_under
 from fencepost._failures import PAUSE, Failures, OnError, check_work, logging_end
-from fencepost._leases import BaseLock, logging_errors
+from fencepost._leases import BaseLock, logger, logging_errors
 from fencepost._options import Span, options
 from fencepost._requests import BaseLocks, Request
 from fencepost._scheduled import Ending, Expressions, Scheduled, Zone
 from fencepost._stopping import Stopper
-from fencepost._tasks import cancellations
+from fencepost._tasks import cancellations, until_ended
 from fencepost.errors import Error
 
 if TYPE_CHECKING:
@@ -30,6 +31,9 @@ if TYPE_CHECKING:
     Given = ParamSpec("Given")
 
 Result = TypeVar("Result")
+
+_WARN_AFTER = 10.0
+"""The seconds that a shutdown waits for a run before it says why."""
 
 
 class Jobs(BaseLocks[Request]):
@@ -78,6 +82,7 @@ class Jobs(BaseLocks[Request]):
             title = naming.of_call(*args, **given)
             task = cast("asyncio.Task[object]", asyncio.current_task())
             cancelled_before = cancellations(task)
+            await hear_from_sync_caller()
             native, attempt = await run(job.begin(self._client, title))
             if not job.is_due(title, native, attempt):
                 return None
@@ -116,9 +121,10 @@ class Jobs(BaseLocks[Request]):
     ) -> None:
         """Await `work(lease)` on a cron schedule. If several hosts make this call, only one of them runs each tick.
 
-        The call continues until you cancel it, which also cancels a running job and counts it as failed. If you set
-        `succeed_after_stop`, work that catches the cancellation and returns counts as a success. A lost lease cancels
-        only the present run. Errors and the other options are as in `fencepost.Locks.schedule`.
+        The call continues until you cancel it. It then lets a run finish first, unless another attempt would repeat
+        that run. In that case it cancels the work, and the run counts as failed. If you set `succeed_after_stop`, work
+        that catches the cancellation and returns counts as a success. A lost lease cancels only the present run.
+        Errors and the other options are as in `fencepost.Locks.schedule`.
         """
         with logging_end(name):
             job = Scheduled(
@@ -130,11 +136,12 @@ class Jobs(BaseLocks[Request]):
                 options(ttl, None, max_hold, None),
                 in_transaction=in_transaction,
             )
+            await hear_from_sync_caller()
             timer = job.timer(self._client, name)
             failures = Failures(name, on_error)
             check_work(work, "schedule")
-            while True:
-                native, attempt = await _acquire(timer.next, failures)
+
+            async def run_once(native: _native.Lease, attempt: _native.TickRun) -> None:
                 with failures.reporting():
                     async with await self._lease_for(job, name, native, attempt) as lease:
                         ending = Ending(succeed_after_stop=succeed_after_stop)
@@ -149,6 +156,10 @@ class Jobs(BaseLocks[Request]):
                             raise
                         finally:
                             await run(ending.record(attempt))
+
+            while True:
+                native, attempt = await _acquire(timer.next, failures)
+                await _await_run(name, attempt, run_once(native, attempt))
 
     async def lead(
         self,
@@ -181,6 +192,7 @@ class Jobs(BaseLocks[Request]):
             )
             failures = Failures(name, on_error)
             check_work(work, "lead")
+            await hear_from_sync_caller()
             request._refuse_mistakes()
             while True:
                 native = await _acquire(request._begin, failures)
@@ -209,6 +221,25 @@ async def _acquire(begin: Callable[[], _native.Call], failures: Failures) -> Any
         except Error as error:
             failures.tolerate(error)
         await asyncio.sleep(PAUSE)
+
+
+async def _await_run(name: str, attempt: _native.TickRun, work: Awaitable[None]) -> None:
+    """Await a run in a task of its own, which a cancellation reaches only if no work is lost by that."""
+    running = current_caller().delegate(work)
+    try:
+        await asyncio.wait([running])
+    except asyncio.CancelledError:
+        if attempt.must_finish():
+            message = "the shutdown is waiting for a run of %s, which nobody would repeat; set max_hold to limit a run"
+            warning = asyncio.get_running_loop().call_later(_WARN_AFTER, logger.warning, message, name)
+            running.add_done_callback(lambda _: warning.cancel())
+        else:
+            running.cancel()
+        await until_ended(running)
+        if not running.cancelled():
+            running.result()  # `on_error` may have raised
+        raise
+    running.result()
 
 
 async def _call_to_end(work: Callable[[Lease], Awaitable[object]], lease: Lease, ending: Ending) -> None:

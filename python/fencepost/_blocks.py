@@ -23,13 +23,14 @@ from typing import Any, Union
 from fencepost import _codes
 from fencepost._codes import has_code, is_rejection
 from fencepost._keys import Keys, proof_of_writer
-from fencepost._leases import BaseLease, logger
+from fencepost._leases import BaseLease, BaseLock, logger
+from fencepost._outcomes import commit_unknown, is_lost_reply
 from fencepost._tables import Database, failed_transaction
 from fencepost.errors import Error, Invalid, Lost, MissingRow, Stale
 from fencepost.states import LockState
 
-Leases = Union[BaseLease, Mapping[Any, Any]]
-"""One lease, or a dictionary from leases to their rows."""
+Leases = Union[BaseLock[Any], BaseLease, Mapping[Any, Any]]
+"""A request whose lock the block takes itself, one lease, or a dictionary from leases to their rows."""
 
 _ADVANCE_TRIES = 5
 # The seconds from which an advance is logged. One that succeeds may have had thousands of rows.
@@ -77,6 +78,7 @@ class Block:
         self.fences: dict[str, int] = {}
         self.parts: list[Part] = []
         self._databases: list[Database] = []
+        self._drivers: list[object] = []
         self._is_checked = False
         self._failure: Exception | None = None
         rows = [some for some in rows if some is not None]
@@ -93,9 +95,16 @@ class Block:
         """The queries of the user."""
         return [part.rows for part in self.parts]
 
-    def _add(self, lease: BaseLease, rows: list[Any]) -> None:
+    @property
+    def leases(self) -> list[BaseLease]:
+        """The leases, each once."""
+        return list(dict.fromkeys(self._leases.values()))
+
+    def _add(self, lease: object, rows: list[Any]) -> None:
         if not isinstance(lease, BaseLease):
-            raise Invalid(f"a {type(lease).__name__} is no lease; pass the value of `with locks.lock(…) as lease`")
+            raise Invalid(
+                f"a {type(lease).__name__} is no lease; pass `locks.lock(…)`, or the lease that it has given you"
+            )
         fences = lease._write_fences()
         if len(rows) == 1 and isinstance(rows[0], Mapping):
             by_lock = rows[0]
@@ -157,6 +166,7 @@ class Block:
     def begin(self, databases: Sequence[Database]) -> None:
         """Set the fences in the transaction of the work."""
         self._databases = list(databases)
+        self._drivers = [database.driver for database in databases]  # an ORM forgets one that has failed
         self._is_checked = False
         for database in dict.fromkeys(databases):
             database.set_fences("write", self.fences)
@@ -203,7 +213,7 @@ class Block:
         if not (database.is_postgres and all(keys.shape.shows_writer for keys in part.keys)):
             return False
         for keys in part.keys:
-            rows = keys.lock(database, part.proof(database), f"txid_current() = {database.marked:d}")
+            rows = keys.lock(database, part.proof(database), f"pg_catalog.txid_current() = {database.marked:d}")
             if self._count_own(part, rows) < len(keys.fences):
                 return False
         return True
@@ -293,7 +303,11 @@ class Block:
             # After the check, the error can be that of a hook that runs after the commit.
             if not self._is_checked and (explained := self._explain(error, is_row_gone(error))):
                 raise self.fail(explained) from error
+            if self._is_checked and is_lost_reply(error, self._drivers):
+                raise commit_unknown(next(iter(self.fences))) from error
             raise
+        for lease in self.leases:
+            lease._has_fenced_commit = True
 
     def _explain(self, error: Exception, is_row_gone: bool) -> Error | None:
         if is_rejection(error, *_STALE):

@@ -96,13 +96,14 @@ def _lock_unchanged_rows(keys: LiteralKeys, rows: str, locking: str) -> _Step:
 
     The cursor's snapshot is from the start of the block. It still shows such rows, with our transaction as `xmax`.
     """
-    changed_here = f"{rows} AND age(xmax) = 0"
-    listed = f"string_agg({keys.literal}, ', ')"
+    changed_here = f"{rows} AND pg_catalog.age(xmax) = 0"
+    listed = f"pg_catalog.string_agg({keys.literal}, ', ')"
     not_in_list = f"{_text(f' AND ({keys.names}) NOT IN (')} || {listed} || ')'"
-    exclusion = _at_commit(f"coalesce({not_in_list}, chr(32))", changed_here)  # a space if the list is empty
+    exclusion = _at_commit(f"coalesce({not_in_list}, pg_catalog.chr(32))", changed_here)  # a space if the list is empty
+    changed = _at_commit("pg_catalog.count(*)", changed_here)
     return _Step(
         statement=f"{_text(f'SELECT {rows}')} || {exclusion} || ' {locking}'",
-        size=f"{len(keys.fences):d} - CAST({_at_commit('count(*)', changed_here)} AS bigint)",
+        size=f"{len(keys.fences):d} - CAST({changed} AS bigint)",
     )
 
 
@@ -112,7 +113,7 @@ def _at_commit(value: str, rows: str) -> str:
     With a real subquery, the cursor would keep the table open, and the block could run no DDL on it. `query_to_xml` is
     a built-in function that runs a query from its text, and `xmltable` unwraps the result.
     """
-    found = f"query_to_xml({_text(f'SELECT {value} AS value {rows}')}, false, true, '')"
+    found = f"pg_catalog.query_to_xml({_text(f'SELECT {value} AS value {rows}')}, false, true, '')"
     return f"(SELECT value FROM xmltable('/row' PASSING {found} COLUMNS value text))"
 
 

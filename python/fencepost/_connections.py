@@ -50,6 +50,11 @@ class Connected(Database):
         self._later: list[str] = []
         self.has_begun = False
 
+    @property
+    def driver(self) -> object:
+        """The driver's own connection."""
+        return self._connection
+
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
         earlier, self._later = self._later, []
@@ -59,9 +64,9 @@ class Connected(Database):
             send(self._connection, earlier)
         return send(self._connection, [sql], values)
 
-    def execute_with_texts(self, template: str, *texts: str) -> Sequence[Sequence[Any]]:
-        """Send the texts as parameters, so that psycopg can prepare the statement."""
-        return self.execute(template.replace("{}", "CAST(%s AS text)"), texts)
+    def execute_with_text(self, statement: str, text: str) -> Sequence[Sequence[Any]]:
+        """Send the text as a parameter, so that psycopg can prepare the statement."""
+        return self.execute(statement.replace("%", "%%").replace("$1", "%s"), [text])
 
     def send_later(self, *statements: str) -> None:
         """Send these statements of PostgreSQL in the round trip of the next one."""
@@ -84,13 +89,14 @@ class Connected(Database):
         if not (has_lists and found):
             return found, bool(found)
         # The rows may match only some values of a list, so count the different values in each column.
+        count = "COUNT" if self.is_mysql else "pg_catalog.count"
         complete = " AND ".join(
-            f"COUNT(DISTINCT {self.quoted(name)}) >= {len(set(map(str, values)))}"
+            f"{count}(DISTINCT {self.quoted(name)}) >= {len(set(map(str, values)))}"
             for name, values in rows._where.items()
         )
         # On MariaDB, a plain read would open a snapshot, which makes the advance of a busy row fail.
         locking = locking_clause(self) if self.is_mysql else ""
-        query = f"SELECT COUNT(*) FROM {named.target} WHERE {where} HAVING {complete} {locking}"
+        query = f"SELECT {count}(*) FROM {named.target} WHERE {where} HAVING {complete} {locking}"
         return found, bool(self.execute(query, values))
 
     def _touch_postgres(self, named: TextKeys, rows: Rows, shape: Shape) -> list[Keys]:
@@ -258,4 +264,4 @@ def _sync(connection: Any) -> None:
 
 def _literal(key: Sequence[str]) -> str:
     """Return an expression for the text of a row's key."""
-    return f"format('({', '.join(['%%L'] * len(key))})', {', '.join(key)})"
+    return f"pg_catalog.format('({', '.join(['%%L'] * len(key))})', {', '.join(key)})"

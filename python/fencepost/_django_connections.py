@@ -27,6 +27,12 @@ def of_this_thread() -> list[Any]:
     return list(filter(None, (getattr(connections._connections, alias, None) for alias in connections)))
 
 
+def executor_of_sync_caller() -> Any:
+    """Return what runs the queries of this task in the thread that has called `async_to_sync`, or None."""
+    bridge = getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", None)
+    return getattr(getattr(bridge, "executors", None), "current", None)
+
+
 def close_broken() -> None:
     """Close this thread's broken connections. The next query then connects again."""
     for each in of_this_thread():

@@ -108,4 +108,5 @@ def proof_of_writer(database: Database, lock: str, transactions: Sequence[int]) 
     ended = ", ".join(f"'{transaction % 2**32:d}'" for transaction in transactions)
     # `xmin` is the writer's 32-bit id, and the subtraction widens it for `txid_status`. A query sees no uncommitted
     # rows of others, so a writer in progress is this transaction or one of its savepoints, which have their own ids.
-    return f"(CAST(xmin AS text) IN ({ended}) OR txid_status(txid_current() - age(xmin)) = 'in progress') IS TRUE"
+    status = "pg_catalog.txid_status(pg_catalog.txid_current() - pg_catalog.age(xmin))"
+    return f"(CAST(xmin AS text) IN ({ended}) OR {status} = 'in progress') IS TRUE"

@@ -40,6 +40,8 @@ class BaseLease(Hold):
     _released = False
     _has_block = False
     _has_reported_loss = False
+    _has_fenced_commit = False
+    """Whether a `fenced` block has committed under this lease, so that a later loss must not ask for a repeat."""
     _handled_error = id(None)
     """The exception that the program was handling when it acquired the lease, so that it isn't taken for the work's."""
     _transaction_guard: TransactionGuard | None = None
@@ -197,8 +199,10 @@ class BaseLease(Hold):
     def _report_loss(self, loss: Lost | None, error: BaseException | None, broken_by: str | None) -> None:
         """Report that the lease ended before the work did. An exception of the work comes first."""
         loss = loss or Lost("the lease ended during the work: another client may have held the lock", lock=self.name)
+        raised = error or loss
+        if self._has_fenced_commit and isinstance(raised, Lost) and (error is None or self._is_own_loss(raised)):
+            raised.applied = True
         if broken_by:
-            raised = error or loss
             raised.args = (masked(f"{raised}; {broken_by}"),)
         if error is None:
             raise loss

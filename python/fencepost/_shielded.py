@@ -3,17 +3,20 @@
 By default the cancelled caller waits for the work, which may be using its database session. With `shield=True`, the
 caller leaves at once. Either way the work needs its own task: within the caller's, we could not tell a cancellation
 from outside from a timeout that the work has set itself.
+
+When `asyncio.run` ends, it cancels all tasks and waits for them. It does so while the loop stands still, which the work
+itself never does, so the task can recognise that cancellation and put it off.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
-import sys
 from collections.abc import Coroutine
 from contextvars import ContextVar
 from typing import Any, TypeVar, cast
-from weakref import WeakKeyDictionary, WeakSet
+from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost import _django_connections, _native
 from fencepost._callers import current_caller
@@ -27,10 +30,12 @@ Result = TypeVar("Result")
 
 # In seconds.
 _TIME_TO_CANCEL = 1
+_TIME_AT_END_OF_LOOP = 20  # as long as `close` waits by default
 _YEAR = 365 * 24 * 60 * 60
 
 _running: WeakKeyDictionary[asyncio.Task[Any], _native.Client] = WeakKeyDictionary()
 _cancelled_by_close: WeakSet[asyncio.Task[Any]] = WeakSet()
+_without_store: WeakSet[asyncio.Task[Any]] = WeakSet()
 _closing: list[_native.Client] = []
 _is_inside = ContextVar("fencepost.shielded", default=False)
 
@@ -47,6 +52,8 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     task.set_name(masked(f"once/{key}"))
     _is_inside.reset(outside)
     _running[task] = client
+    with contextlib.suppress(AttributeError):  # the tasks of another event loop may take no attributes
+        cast("Any", task).cancel = functools.partial(_cancel_unless_loop_ends, ref(task))
 
     # The timer keeps the task alive until its event loop closes. A global reference would then keep the key for ever.
     timer = task.get_loop().call_later(_YEAR, task.done)
@@ -64,14 +71,27 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     return task.result()
 
 
+def _cancel_unless_loop_ends(reference: ref[asyncio.Task[Any]], msg: object = None) -> bool:
+    """Replace the method `cancel` of a task. A subclass of `Task` would bypass the loop's task factory."""
+    task = reference()
+    if task is None or task.done():
+        return False
+    cancel = functools.partial(type(task).cancel, task, msg)
+    loop = task.get_loop()
+    if loop.is_running() or loop.is_closed() or task in _without_store:
+        return cancel()
+    timer = loop.call_later(_TIME_AT_END_OF_LOOP, cancel)
+    task.add_done_callback(lambda _: timer.cancel())
+    return True
+
+
 def _needs_its_caller() -> bool:
     """Return whether the caller runs inside `async_to_sync`, as Django's views do below a sync-only middleware.
 
     The work's ORM calls then run on the thread of that middleware, which refuses them once the caller has returned.
     See https://github.com/django/asgiref/issues/526.
     """
-    bridge = getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", None)
-    return getattr(getattr(bridge, "executors", None), "current", None) is not None
+    return _django_connections.executor_of_sync_caller() is not None
 
 
 async def close(client: _native.Client, stop_timeout: float) -> None:
@@ -107,6 +127,7 @@ async def _close_now(client: _native.Client, time_for_locks: float) -> None:
 def warn_of_unfinished(client: _native.Client) -> None:
     """Warn if the client closes under work that goes on."""
     for task in _unfinished(client):
+        _without_store.add(task)
         advice = "await `locks.aio.close()` on its event loop, with enough `stop_timeout`"
         logger.warning("%s: the store closes during the work, so a retry does it again; %s", task.get_name(), advice)
 

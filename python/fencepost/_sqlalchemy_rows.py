@@ -28,9 +28,15 @@ class Connected(Database):
         self.connection = connection
         self._driver: Any = connection.connection.dbapi_connection
 
+    @property
+    def driver(self) -> object:
+        """The driver's own connection."""
+        return self.connection.connection.driver_connection
+
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
-        with self.connection.exec_driver_sql(sql, None if values is None else tuple(values)) as result:
+        options = {"no_parameters": values is None}  # a driver would otherwise take each `%` for a parameter
+        with self.connection.exec_driver_sql(sql, None if values is None else tuple(values), options) as result:
             return result.all() if result.returns_rows else ()
 
     def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:

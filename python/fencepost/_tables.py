@@ -29,25 +29,30 @@ _KEYS_AT_ONCE = 500
 # present fences, and whether it has got one of `_MYSQL_ROLLBACKS`.
 _DECLARED = "_fencepost_stated"
 _ROLLED_BACK = "_fencepost_rolled_back"
-# Sets the fences, and returns the transaction's id and the table's `Shape`. The two `{}` stand for the fences and the
-# table, and `{more}` for further columns. The trigger type 19 means BEFORE UPDATE FOR EACH ROW.
-_PREPARE = """
-SELECT set_config('fencepost.fence', txid_current() || {}, true) AS setting, txid_current() AS id,
-    relkind IN ('r', 'p') AND has_table_privilege(c.oid, 'SELECT') AS shows_writer,
-    relkind = 'r' AND NOT (relhasrules OR relhassubclass) AND NOT EXISTS (
-        SELECT FROM pg_trigger WHERE tgrelid = c.oid AND tgtype & 19 = 19 AND tgname <> 'fencepost_before'
+
+SHARED = _native.shared_statements()
+"""The statements of PostgreSQL that all languages share. Their files in `crates/patterns/src/fenced` explain them."""
+
+# Adds the table's `Shape` to `prepare.sql`, and `{more}` stands for further columns. The trigger type 19 means BEFORE
+# UPDATE FOR EACH ROW. Functions are qualified and operators get exact types, so that no overload fits better.
+_SHAPE = """
+SELECT fences, transaction, shows_writer, is_plain AND NOT EXISTS (
+        SELECT FROM pg_catalog.pg_trigger WHERE tgrelid = c.oid AND tgtype & '19' = 19 AND tgname <> 'fencepost_before'
     ) AS updates_each_row,
-    relkind IS DISTINCT FROM 'v' OR pg_relation_is_updatable(c.oid, false) & 4 = 4 AS is_lockable
+    relkind IS DISTINCT FROM 'v' OR pg_catalog.pg_relation_is_updatable(c.oid, false) & 4 = 4 AS is_lockable
     {more}
-FROM to_regclass({}) AS named (id) LEFT JOIN pg_class AS c ON c.oid = named.id"""
+FROM ({prepare}) AS prepared LEFT JOIN pg_catalog.pg_class AS c ON c.oid = relation"""
 _KEY_AND_FUNCTION = """, (
-    SELECT CAST(json_agg(attname) AS text)
-    FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
-    WHERE conrelid = c.oid AND contype = 'p' HAVING bool_and(has_column_privilege(attrelid, attnum, 'SELECT'))
+    SELECT CAST(pg_catalog.json_agg(attname) AS text)
+    FROM pg_catalog.pg_constraint JOIN pg_catalog.pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey)
+    WHERE conrelid = c.oid AND contype = 'p'
+    HAVING pg_catalog.bool_and(pg_catalog.has_column_privilege(attrelid, attnum, 'SELECT'))
 ) AS key, (
-    SELECT CAST(CAST(oid AS regproc) AS text) FROM pg_proc
-    WHERE pronamespace = relnamespace AND proname = 'fencepost_recheck' AND has_function_privilege(oid, 'EXECUTE')
+    SELECT CAST(CAST(oid AS regproc) AS text) FROM pg_catalog.pg_proc WHERE pronamespace = relnamespace
+        AND proname = 'fencepost_recheck' AND pg_catalog.has_function_privilege(oid, 'EXECUTE')
 ) AS recheck"""
+_PREPARE = _SHAPE.format(prepare=SHARED["prepare"], more="")
+_PREPARE_WITH_KEY = _SHAPE.format(prepare=SHARED["prepare"], more=_KEY_AND_FUNCTION)
 
 
 class Database(abc.ABC):
@@ -64,6 +69,11 @@ class Database(abc.ABC):
         self.is_postgres = not (self.is_sqlite or self.is_mysql)
         self._connection_attributes = vars(connection)
 
+    @property
+    @abc.abstractmethod
+    def driver(self) -> object:
+        """The driver's own connection."""
+
     @abc.abstractmethod
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
@@ -72,9 +82,9 @@ class Database(abc.ABC):
     def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
         """Update the rows that the user has named once, with these fences. Return them, and whether they exist."""
 
-    def execute_with_texts(self, template: str, *texts: str) -> Sequence[Sequence[Any]]:
-        """Run a statement of PostgreSQL that has `{}` in the place of each text."""
-        return self.execute(template.format(*map(postgres_text, texts)))
+    def execute_with_text(self, statement: str, text: str) -> Sequence[Sequence[Any]]:
+        """Run a statement of PostgreSQL whose parameter `$1` is this text."""
+        return self.execute(statement.replace("$1", postgres_text(text)))
 
     def wait(self, call: _native.Call) -> Any:
         """Wait for a call to the store, as this connection waits for its server."""
@@ -92,8 +102,9 @@ class Database(abc.ABC):
         if not self.is_postgres:
             self.set_fences(mode, fences)
             return Shape(shows_writer=self.is_mysql)
-        template = _PREPARE.replace("{more}", _KEY_AND_FUNCTION if with_key else "")
-        (row,) = self.execute_with_texts(template, _setting(mode, fences), unescaped(target))
+        given = {"declaration": _setting(mode, fences), "target": unescaped(target), "column": "fence"}
+        statement = _PREPARE_WITH_KEY if with_key else _PREPARE
+        (row,) = self.execute_with_text(statement, json.dumps(given, ensure_ascii=False))
         _, self.transaction, shows_writer, updates_each_row, is_lockable, *more = row
         key, recheck = more or (None, None)
         return Shape(bool(shows_writer), bool(updates_each_row), is_lockable, json.loads(key or "[]"), recheck)
@@ -113,7 +124,7 @@ class Database(abc.ABC):
     def bypass(self) -> None:
         """Let the transaction write without a fence."""
         if not self.is_mysql:
-            return self._declare(_set_config("txid_current() || ':bypass'"))
+            return self._declare(_declaration("':bypass'"))
         try:
             self._declare("CALL fencepost_bypass_fence()")
         except Exception as error:
@@ -125,7 +136,7 @@ class Database(abc.ABC):
         """Return to the present fences after the block, if the transaction `goes_on`."""
         outer = self._connection_attributes.get(_DECLARED)
         none = (
-            "SELECT NULL, NULL INTO @fencepost_transaction, @fencepost_leases" if self.is_mysql else _set_config("''")
+            "SELECT NULL, NULL INTO @fencepost_transaction, @fencepost_leases" if self.is_mysql else _declaration("''")
         )
         try:
             yield
@@ -160,11 +171,12 @@ class Database(abc.ABC):
                 applied=None,
             )
         if status == "aborted":
-            warn(
+            raise Invalid(
                 "the block's transaction was rolled back, by the block or by a commit after an error, so its "
-                "writes are lost; let database errors leave the block, and raise an exception to roll back"
+                "writes are lost; let database errors leave the block, and raise an exception to roll back",
+                applied=None,  # the block may have committed a later transaction
             )
-        elif status == "committed":
+        if status == "committed":
             warn(
                 "the block has committed through its driver, which skips some checks and ends the fence; "
                 "the committed work stays; remove that commit: `fenced` commits at the end of the block"
@@ -179,7 +191,7 @@ class Database(abc.ABC):
     def marked_status(self) -> str:
         """Return what `txid_status` says of the marked transaction. MySQL knows only "ended" and "deadlock"."""
         if self.is_postgres:
-            return str(self.execute(f"SELECT txid_status({self.marked:d})")[0][0])
+            return str(self.execute(f"SELECT pg_catalog.txid_status({self.marked:d})")[0][0])
         try:
             if self.is_mysql:
                 self.execute("RELEASE SAVEPOINT fencepost")
@@ -262,12 +274,12 @@ def failed_transaction() -> Invalid:
 
 def postgres_text(text: str) -> str:
     """Return an expression for the text that needs no escaping, whatever the driver and the server's settings."""
-    return f"convert_from(decode('{text.encode().hex()}', 'hex'), 'UTF8')"
+    return f"pg_catalog.convert_from(pg_catalog.decode('{text.encode().hex()}', 'hex'), 'UTF8')"
 
 
 def postgres_fences(mode: Mode, fences: Mapping[str, int]) -> str:
     """Return the statement that sets these fences."""
-    return _set_config(f"txid_current() || {postgres_text(_setting(mode, fences))}")
+    return _declaration(postgres_text(_setting(mode, fences)))
 
 
 def unescaped(sql: str) -> str:
@@ -279,5 +291,5 @@ def _setting(mode: Mode, fences: Mapping[str, int]) -> str:
     return _native.fence_setting(mode == "advance", list(fences.items()))
 
 
-def _set_config(value: str) -> str:
-    return f"SELECT set_config('fencepost.fence', {value}, true), txid_current()"
+def _declaration(expression: str) -> str:
+    return SHARED["declare"].replace("$1", expression)

@@ -21,7 +21,7 @@ from contextvars import ContextVar
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
-from fencepost import _django_connections
+from fencepost import _atomic_blocks
 from fencepost._callers import is_current, running
 from fencepost.errors import Invalid
 
@@ -45,16 +45,15 @@ _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 
 
 def refuse_atomic_block(name: str) -> None:
-    """Raise if this thread is inside an `atomic` block of Django, other than those that a `TestCase` rolls back."""
-    for connection in _django_connections.of_this_thread():
-        if not all(block._from_testcase for block in getattr(connection, "atomic_blocks", ())):
-            using = "" if connection.alias == "default" else f'(using="{connection.alias}")'
-            raise Invalid(
-                f"{name!r} would end before Django commits the open transaction, so others could act on rows that "
-                "are not committed; put `atomic` inside it, and with ATOMIC_REQUESTS, mark the view "
-                f"`@transaction.non_atomic_requests{using}`; {_UNLESS_NO_ROWS}",
-                lock=name,
-            )
+    """Raise if the running code is inside an `atomic` block of Django."""
+    if alias := _atomic_blocks.open_database():
+        using = "" if alias == "default" else f'(using="{alias}")'
+        raise Invalid(
+            f"{name!r} would end before Django commits the open transaction, so others could act on rows that "
+            "are not committed; put `atomic` inside it, and with ATOMIC_REQUESTS, mark the view "
+            f"`@transaction.non_atomic_requests{using}`; {_UNLESS_NO_ROWS}",
+            lock=name,
+        )
 
 
 class TransactionGuard:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _celery, _native, _shielded
 from fencepost._aio_jobs import Jobs, until_lost
+from fencepost._atomic_blocks import hear_from_sync_caller
 from fencepost._callers import current_caller, running
 from fencepost._calls import run_async as run
 from fencepost._decorators import NameFrom, Naming, check_arguments, is_success
@@ -210,6 +211,7 @@ class Lock(BaseLock[Lease]):
 
     async def _take(self) -> Lease:
         """Return a lease that the client releases as soon as nothing refers to it."""
+        await hear_from_sync_caller()
         call = self._begin()
         self._refuse_mistakes()
         return Lease(await run(call), self, current_caller())
@@ -294,15 +296,20 @@ class Cell:
         in between, `change` is called again with the newer value, so it should have no side effects. If it raises, the
         cell stays as it is. So it does if `change` returns None, as `list.append` does, and the call raises `Invalid`.
         """
-        pause = 0.0
-        while True:
-            value, seen = await run(_native.read_cell(self._client, self._name))
-            new = change(value and json.loads(value))
-            text = encode_for_cell(new)
-            if await run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
-                return None if new is EMPTY else new
-            pause = min(0.02, pause + 0.0002)
-            await asyncio.sleep(random.uniform(0, pause))
+        is_written, new = await self._try(change)
+        if not is_written:
+            with await run(_native.cell_turn(self._client, self._name)):
+                pause = 0.0
+                while not is_written:
+                    await asyncio.sleep(random.uniform(0, pause))
+                    is_written, new = await self._try(change)
+                    pause = min(0.02, pause + 0.0002)
+        return None if new is EMPTY else new
+
+    async def _try(self, change: Callable[[Any], Any]) -> tuple[bool, Any]:
+        value, seen = await run(_native.read_cell(self._client, self._name))
+        new = change(value and json.loads(value))
+        return await run(_native.set_cell(self._client, self._name, seen, encode_for_cell(new), self._ttl)), new
 
     async def write(self, value: Any) -> None:
         """Overwrite the value, or remove it by passing None. If the new value depends on the old one, use `update`."""
@@ -379,6 +386,7 @@ class Locks(Jobs[Lock]):
         work runs in the caller's task and is cancelled with it, so a retry does it again.
         """
         call = Once(self._client, key, payload, codec)
+        await hear_from_sync_caller()
         call.prepare(wait, in_transaction=in_transaction)
         chosen = options(ttl, wait, max_hold, labels)
         with call.beginning():

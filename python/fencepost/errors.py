@@ -5,6 +5,7 @@ Error
     ├── Busy          another client holds the lock
     ├── Lost          the lease has ended
     ├── Stale         a table, file or key has seen a newer fence
+    ├── CommitUnknown the commit of a `fenced` block got no reply
     ├── NoResult      the work of `once` is done, but its result was not kept
     ├── Unavailable   the store did not answer
     ├── Denied        the user, the password or the file permissions do not allow it
@@ -79,6 +80,13 @@ class Stale(Error):
 
     If every new lease gets this error too, the resource has the fence of another lock or store, and you need to reset
     it.
+    """
+
+
+class CommitUnknown(Error):
+    """The connection failed during the commit of a `fenced` block, so it is either committed in full or not at all.
+
+    Find out which before you repeat the work. The driver's exception is the `__cause__`.
     """
 
 

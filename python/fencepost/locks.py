@@ -244,15 +244,20 @@ class Cell:
         in between, `change` is called again with the newer value, so it should have no side effects. If it raises, the
         cell stays as it is. So it does if `change` returns None, as `list.append` does, and the call raises `Invalid`.
         """
-        pause = 0.0
-        while True:
-            value, seen = run(_native.read_cell(self._client, self._name))
-            new = change(value and json.loads(value))
-            text = encode_for_cell(new)
-            if run(_native.set_cell(self._client, self._name, seen, text, self._ttl)):
-                return None if new is EMPTY else new
-            pause = min(0.02, pause + 0.0002)
-            time.sleep(random.uniform(0, pause))
+        is_written, new = self._try(change)
+        if not is_written:
+            with run(_native.cell_turn(self._client, self._name)):
+                pause = 0.0
+                while not is_written:
+                    time.sleep(random.uniform(0, pause))
+                    is_written, new = self._try(change)
+                    pause = min(0.02, pause + 0.0002)
+        return None if new is EMPTY else new
+
+    def _try(self, change: Callable[[Any], Any]) -> tuple[bool, Any]:
+        value, seen = run(_native.read_cell(self._client, self._name))
+        new = change(value and json.loads(value))
+        return run(_native.set_cell(self._client, self._name, seen, encode_for_cell(new), self._ttl)), new
 
     def write(self, value: Any) -> None:
         """Overwrite the value, or remove it by passing None. If the new value depends on the old one, use `update`."""

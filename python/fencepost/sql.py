@@ -12,6 +12,7 @@ from fencepost._blocks import Block, Leases
 from fencepost._commit_guard import CommitGuard
 from fencepost._connections import Connected, Rows, dialect_of, has_begun, is_async, send
 from fencepost._options import Span
+from fencepost._outcomes import holding
 from fencepost._tables import is_mysql, note_error, open_transaction
 from fencepost.errors import Invalid, Unsupported
 
@@ -77,18 +78,49 @@ def fenced(
 ) -> Iterator[Any]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with, and yield a cursor.
 
+    Pass a request such as `locks.lock("orders/42")`, and the block takes and releases the lock itself. It then
+    succeeds if and only if the database has committed, and raises `CommitUnknown` if the commit gets no reply. Pass a
+    lease instead if the lock must also cover other work.
+
     Name all rows that the block reads, as in `Rows("orders", id=42)`. From the start of the block, no older holder can
     change them. If a newer holder has reached one of the rows, the block rolls back and raises `Stale`, and if the
     lease ends before the commit, it raises `Lost`.
 
-    For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
+    For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
     """
     database = Connected(connection)
     if database.in_transaction():
         raise open_transaction()
-    block = Block(lease, (rows, *more), column, missing_ok)
+    with holding(lease) as held, _run(connection, database, Block(held, (rows, *more), column, missing_ok)) as cursor:
+        yield cursor
+
+
+def install_statements(
+    dialect: str,
+    table: str,
+    *,
+    column: str = "fence",
+    key: Sequence[str] = ("id",),
+    lock: str | Literal[False] | None = None,
+) -> list[str]:
+    """Return the SQL of `fencepost fence-table --strict`. Execute each statement without parameters.
+
+    `dialect` is "postgresql", "mysql" or "mariadb". The last two need the columns of the primary key as `key`.
+    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks, until
+    you pass `lock=False`. Without `lock`, PostgreSQL keeps that name, and the SQL for MySQL fails if there is one.
+    """
+    return _statements(dialect, table, column, key, lock).install
+
+
+def removal_statements(dialect: str, table: str, *, column: str = "fence") -> list[str]:
+    """Return the SQL that stops a table from checking fences. It keeps the column, and restores no earlier trigger."""
+    return _statements(dialect, table, column, ["id"], None).removal
+
+
+@contextlib.contextmanager
+def _run(connection: Any, database: Connected, block: Block) -> Iterator[Any]:
     databases = [database] * len(block.rows)
     guard = CommitGuard(database, block)
 
@@ -142,28 +174,6 @@ def fenced(
                     block.has_committed |= database.has_committed_marked()
                 raise
         database.end("COMMIT")
-
-
-def install_statements(
-    dialect: str,
-    table: str,
-    *,
-    column: str = "fence",
-    key: Sequence[str] = ("id",),
-    lock: str | Literal[False] | None = None,
-) -> list[str]:
-    """Return the SQL of `fencepost fence-table --strict`. Execute each statement without parameters.
-
-    `dialect` is "postgresql", "mysql" or "mariadb". The last two need the columns of the primary key as `key`.
-    `lock` names each row's lock by its columns, as in "accounts/{id}". The table then refuses all other locks, until
-    you pass `lock=False`. Without `lock`, PostgreSQL keeps that name, and the SQL for MySQL fails if there is one.
-    """
-    return _statements(dialect, table, column, key, lock).install
-
-
-def removal_statements(dialect: str, table: str, *, column: str = "fence") -> list[str]:
-    """Return the SQL that stops a table from checking fences. It keeps the column, and restores no earlier trigger."""
-    return _statements(dialect, table, column, ["id"], None).removal
 
 
 def _statements(

@@ -14,6 +14,7 @@ from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
 from fencepost._leases import logger
 from fencepost._options import Span
+from fencepost._outcomes import holding, holding_async, without_cancellation
 from fencepost._sqlalchemy_blocking import check_locking_queries
 from fencepost._sqlalchemy_filters import warn_of_filters
 from fencepost._sqlalchemy_objects import loaded_attributes
@@ -123,16 +124,22 @@ def fenced(
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
+    Pass a request such as `locks.lock("orders/42")`, and the block takes and releases the lock itself. It then
+    succeeds if and only if the database has committed, and raises `CommitUnknown` if the commit gets no reply. Pass a
+    lease instead if the lock must also cover other work.
+
     Name all rows that the block reads, as in `select(Order).filter_by(id=42)`: from its start, no older holder can
     change them. It rolls back and raises `Stale` if a newer holder has reached a row, or `Lost` if the lease ends
     before the commit.
 
-    For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
+    For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
     A row that row-level security hides counts as missing, so choose the tenant on the connection, before the block.
     """
-    with _run(_blocking(session, "async with fenced_async(…)"), Block(lease, (rows, *more), column, missing_ok)):
+    session = _blocking(session, "async with fenced_async(…)")
+    _refuse_open_transaction(session)
+    with holding(lease) as held, _run(session, Block(held, (rows, *more), column, missing_ok)):
         yield
 
 
@@ -146,9 +153,14 @@ async def fenced_async(
     missing_ok: bool = False,
 ) -> AsyncIterator[None]:
     """The same as `fenced`, for asyncio. The objects that the session has loaded before are loaded anew."""
-    block = Block(lease, (rows, *more), column, missing_ok)
-    async with _entered(_unscoped(session), lambda inner: _run(inner, block, reloading=True)):
-        yield
+    unscoped = _unscoped(session)
+    _refuse_open_transaction(unscoped)
+    async with holding_async(lease) as held:
+        block = Block(held, (rows, *more), column, missing_ok)
+        with contextlib.ExitStack() as during_commit:
+            async with _entered(unscoped, lambda inner: _run(inner, block, reloading=True)):
+                yield
+                during_commit.enter_context(without_cancellation(block.leases))
 
 
 @contextlib.contextmanager
@@ -277,10 +289,13 @@ def _flush(session: Session | sa.Connection) -> None:
         session.flush()
 
 
-@contextlib.contextmanager
-def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = False) -> Iterator[None]:
+def _refuse_open_transaction(session: Session | sa.Connection | AsyncSession | AsyncConnection) -> None:
     if session.in_transaction():
         raise open_transaction("any query begins one, so give `fenced` a new session, or commit or roll back before it")
+
+
+@contextlib.contextmanager
+def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = False) -> Iterator[None]:
     for rows in block.rows:
         refuse_eager_models(rows)
     if isinstance(session, Session):

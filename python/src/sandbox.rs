@@ -7,20 +7,17 @@ use std::{
         Arc, Mutex, Weak,
         atomic::{AtomicBool, Ordering::Relaxed},
     },
-    time::{Duration, SystemTime},
 };
 
 use fencepost::{
-    Efficiency, Error, Fence, LockName, Locks, Namespace,
-    clock::{BootClock, Clock, Moment},
+    Efficiency, Error, Fence, LockName, Locks, Namespace, SkippingClock,
     fork::PerProcess,
     memory::{MemorySpace, MemoryStore},
     purpose::TypedStore,
-    store::{BoxFuture, Store, layer::StoreLayer},
+    store::{Store, layer::StoreLayer},
 };
 use futures_util::FutureExt;
 use pyo3::prelude::*;
-use tokio::sync::watch;
 
 use crate::{call::Call, errors, locked, spans::Span};
 
@@ -86,7 +83,7 @@ pub(crate) fn end_sandbox() -> Call {
 pub(crate) fn advance_sandbox(py: Python<'_>, span: Span) -> PyResult<Call> {
     let clock = from_active(py, |sandbox| sandbox.clock.clone())?;
     Ok(Call::new(async move {
-        clock.skipped.send_modify(|skipped| *skipped = skipped.after(span.0));
+        clock.skip(span.0);
         settle().await;
         Ok(())
     }))
@@ -137,36 +134,4 @@ impl StoreLayer for StandIn {
 
 impl TypedStore for StandIn {
     type Serves = Efficiency;
-}
-
-/// The machine's clock plus what the test has skipped. On a clock that stood still, no `wait` would end.
-#[derive(Clone, Debug, Default)]
-struct SkippingClock {
-    skipped: watch::Sender<Moment>,
-}
-
-impl SkippingClock {
-    fn ahead(&self) -> Duration {
-        Duration::from_nanos(self.skipped.borrow().as_nanos())
-    }
-}
-
-impl Clock for SkippingClock {
-    fn now(&self) -> Moment {
-        BootClock.now().after(self.ahead())
-    }
-
-    fn sleep_until(&self, until: Moment) -> BoxFuture<'static, ()> {
-        let clock = self.clone();
-        let mut skips = self.skipped.subscribe();
-        Box::pin(async move {
-            while clock.now() < until {
-                fencepost::clock::within(&BootClock, until.since(clock.now()), skips.changed()).await;
-            }
-        })
-    }
-
-    fn wall(&self) -> SystemTime {
-        BootClock.wall() + self.ahead()
-    }
 }

@@ -236,6 +236,14 @@ impl TickRun {
         }
     }
 
+    /// Returns whether a shutdown has to wait for the work, because it has started and nobody would repeat it.
+    fn must_finish(&self) -> bool {
+        let Some(run) = self.run.get() else { return false };
+        locked(run)
+            .as_ref()
+            .is_some_and(|run| matches!(run.stage, Stage::Started(_)) && run.turn.repeatable_for().is_zero())
+    }
+
     /// Gives the attempt back if it has not started. Raises `Lost` after a success if another run has taken over. In
     /// the child of a fork, this does nothing.
     fn finish(&self, succeeded: bool) -> Call {

@@ -1,9 +1,14 @@
 //! Tables in the user's database.
 
+use std::collections::BTreeMap;
+
 use fencepost::{
     Error, ErrorKind, LockName, Namespace, config,
     error::Operation,
-    patterns::fenced::setting::{self, Mode},
+    patterns::fenced::{
+        postgres,
+        setting::{self, Mode},
+    },
     registry,
     url::StoreUrl,
 };
@@ -84,6 +89,21 @@ pub(crate) fn strict_mysql_table(
 #[pyfunction]
 pub(crate) fn fence_setting(is_advance: bool, leases: Vec<(String, i64)>) -> String {
     setting::text(if is_advance { Mode::Advance } else { Mode::Write }, &leases)
+}
+
+/// Those of the statements that all languages share which Python needs, by the names of their files.
+#[pyfunction]
+pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
+    let statements = [
+        ("prepare", postgres::PREPARE),
+        ("declare", postgres::DECLARE),
+        ("lock_refusal", postgres::LOCK_REFUSAL),
+        ("lock_try", postgres::LOCK_TRY),
+        ("lock_arguments", postgres::LOCK_ARGUMENTS),
+        ("lock_wait", postgres::LOCK_WAIT),
+        ("lock_answer", postgres::LOCK_ANSWER),
+    ];
+    statements.into_iter().map(|(name, statement)| (name, statement.text())).collect()
 }
 
 /// The key of PostgreSQL's advisory lock for this name.

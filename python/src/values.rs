@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex};
 
 use fencepost::{
-    Efficiency, Error, ErrorKind, Locks, Wait,
+    Efficiency, Error, ErrorKind, Locks, Wait, blocking,
     cell::{Cell, CompareAndSet},
     election::Observer,
     error::Operation,
@@ -16,6 +16,7 @@ use fencepost::{
 use pyo3::{IntoPyObjectExt, prelude::*};
 use serde::{Serialize, Serializer, de::DeserializeOwned};
 use serde_json::{Value, value::RawValue};
+use tokio::sync::oneshot;
 
 use crate::{
     call::Call,
@@ -57,6 +58,42 @@ pub(crate) fn set_cell(
         let seen = seen.map_or(Expected::Absent, |seen| Expected::Version(Version(seen)));
         Ok(matches!(cell.set(seen, value.as_ref()).await?, Set::Done))
     })
+}
+
+/// Returns a `CellTurn` after the updates of this client that have met a conflict earlier.
+#[pyfunction]
+pub(crate) fn cell_turn(client: &Client, name: String) -> Call {
+    let store = client.0.clone();
+    Call::new(async move {
+        let cell: Cell<Value> = store.locks().await?.cell(name)?;
+        let (begin, begun) = oneshot::channel();
+        let (end, ended) = oneshot::channel();
+        let turn = async move {
+            // A caller that was cancelled has not seen the store fail.
+            if begin.send(()).is_ok() { ended.await } else { Ok(()) }
+        };
+        blocking::spawn(async move { cell.in_turn(Box::pin(turn)).await })?;
+        let _ = begun.await; // without its turn, the update only risks more conflicts
+        Ok(CellTurn(Own::new(Mutex::new(Some(end)))))
+    })
+}
+
+/// Keeps the client's other repeated updates of a cell waiting, until the end of a `with` block.
+#[pyclass(frozen, module = "fencepost._native")]
+pub(crate) struct CellTurn(Own<Mutex<Option<oneshot::Sender<()>>>>);
+
+#[pymethods]
+impl CellTurn {
+    fn __enter__(&self) {}
+
+    /// After an exception, the others go at once, since each could wait out the same outage.
+    fn __exit__(&self, kind: &Bound<'_, PyAny>, _error: &Bound<'_, PyAny>, _traceback: &Bound<'_, PyAny>) {
+        if let Some(end) = self.0.get().and_then(|end| locked(end).take())
+            && kind.is_none()
+        {
+            let _ = end.send(()); // the runtime may have ended
+        }
+    }
 }
 
 #[pyfunction]

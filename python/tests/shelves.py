@@ -99,11 +99,16 @@ class Client:
 @pytest.fixture(params=["fenced", "transaction_lock"])
 def client(request: pytest.FixtureRequest, servers: Servers, fencepost_store: MemoryStore) -> Iterator[Client]:
     other = Shop(servers[request.param if "mysql" in request.param else "postgres"].url)
+    if other.is_mysql:
+        # From 11.6 on, MariaDB would refuse the locking reads of changed rows that these tests are about.
+        other.execute("/*M!110600 SET GLOBAL innodb_snapshot_isolation = OFF */")
     Base.metadata.create_all(other.engine)
     with orm.Session(other.engine) as session, bypass(session):
         session.add_all([Till(id=1), Shelf(id=1, items=[Item(place=1), Book(place=2)])])
     yield Client(other, None if request.param == "transaction_lock" else fencepost_store.locks)
     Base.metadata.drop_all(other.engine)
+    if other.is_mysql:
+        other.execute("/*M!110600 SET GLOBAL innodb_snapshot_isolation = DEFAULT */")
 
 
 def in_loop(test: Callable[[Client], Awaitable[None]]) -> Callable[[Client], None]:

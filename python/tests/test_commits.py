@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
+import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from operator import methodcaller
@@ -116,10 +118,10 @@ def test_each_store_confirms_the_lease_of_a_holder_that_deletes_its_row(shop: Sh
 
 
 @pytest.mark.parametrize("shop", ["postgres"], indirect=True)
-def test_a_commit_through_psycopg2_warns(shop: Shop, fencepost_store: MemoryStore) -> None:
+def test_a_rollback_through_psycopg2_fails_and_a_commit_warns(shop: Shop, fencepost_store: MemoryStore) -> None:
     with contextlib.closing(psycopg2.connect(shop.url)) as connection, fencepost_store.locks.lock("a") as lease:
         with (
-            pytest.raises(fencepost.LockWarning, match="rolled back"),
+            pytest.raises(fencepost.Invalid, match="rolled back"),
             sql.fenced(connection, lease, sql.Rows("orders", id=42)),
         ):
             connection.rollback()
@@ -128,6 +130,23 @@ def test_a_commit_through_psycopg2_warns(shop: Shop, fencepost_store: MemoryStor
             sql.fenced(connection, lease, sql.Rows("orders", id=42)),
         ):
             connection.commit()
+
+
+@pytest.mark.parametrize(("shop", "writer"), [("postgres", "dbapi")], indirect=True)
+def test_a_block_that_calls_rollback_itself_ends_normally(writer: Writer, fencepost_store: MemoryStore) -> None:
+    shop = writer.shop
+    with shop.connect() as connection, Session(shop.engine) as session, fencepost_store.locks.lock("a") as lease:
+        with sql.fenced(connection, lease, sql.Rows("orders", id=42)) as cursor:
+            cursor.execute(REFUND)
+            connection.rollback()
+            cursor.execute("UPDATE orders SET total = 5")
+        with fencepost.sqlalchemy.fenced(session, lease, sa.select(Order).filter_by(id=42)):
+            session.execute(sa.text(REFUND))
+            session.rollback()
+            with pytest.raises(sa.exc.InvalidRequestError, match="closed transaction"):
+                session.execute(sa.text(REFUND))
+    assert shop.total() == 5
+    assert not column(shop, "SELECT id FROM refunds")
 
 
 @everywhere
@@ -209,7 +228,7 @@ def test_a_commit_after_a_swallowed_error_is_no_success(writer: Writer, fencepos
             execute(REFUND)
         execute("COMMIT")
 
-    with fencepost_store.locks.lock("a") as lease, pytest.raises(fencepost.LockWarning, match="rolled back"):
+    with fencepost_store.locks.lock("a") as lease, pytest.raises(fencepost.Invalid, match="rolled back"):
         writer.run(swallow, lease, writer.rows(id=42))
     assert not column(writer.shop, "SELECT id FROM refunds")
 
@@ -360,3 +379,18 @@ def test_on_sqlite_the_store_is_asked_before_the_commit(
         with pytest.raises(fencepost.Lost):
             writer.run(write_late, lease, writer.rows(id=42))
     assert writer.shop.total() == 1
+
+
+@pytest.mark.parametrize("writer", LIBRARIES, indirect=True)
+@pytest.mark.parametrize("shop", ["mysql"], indirect=True)
+def test_a_commit_that_mysql_does_not_answer_is_unknown(writer: Writer, fencepost_store: MemoryStore) -> None:
+    def work(execute: Callable[[str], Any]) -> None:
+        execute(REFUND)
+        time.sleep(0.15)  # the server keeps its list of transactions for 100 ms
+        (session,) = column(writer.shop, "SELECT trx_mysql_thread_id FROM information_schema.innodb_trx")
+        # The check of the lease is the last step before the commit. It can come twice.
+        vars(lease).update(check=functools.cache(lambda: writer.shop.execute(f"KILL {session}")))
+
+    with fencepost_store.locks.lock("a") as lease, pytest.raises(fencepost.CommitUnknown) as unknown:
+        writer.run(work, lease, writer.rows(id=42))
+    assert unknown.value.applied is None

@@ -24,11 +24,11 @@ from fencepost.testing import MemoryStore
 pytest_plugins = ["shops"]
 
 
-def migrate(connection: Any, state: Any, *operations: Any) -> Any:
+def migrate(connection: Any, state: Any, *operations: Any, direction: str = "apply") -> Any:
     migration = migrations.Migration("next", "shop")
     migration.operations = operations
     with connection.schema_editor() as editor:
-        return migration.apply(state, editor)
+        return getattr(migration, direction)(state, editor)
 
 
 def test_a_migration_fills_a_fenced_table(shop: Shop) -> None:
@@ -56,6 +56,25 @@ def test_the_key_of_a_fenced_table_is_changed(shop: Shop, fencepost_store: Memor
             orders.create(pk=7, total=0)
         with pytest.raises(DatabaseError, match="no fence"):
             orders.update(total=1)
+
+
+def test_reversing_a_later_fence_keeps_the_earlier_one(shop: Shop, fencepost_store: MemoryStore) -> None:
+    """A rollback reverses the migration that has only refreshed the triggers, or changed the lock."""
+    with shop.django() as connection, fencepost_store.locks.lock("carts/42") as lease:
+        state = migrate(connection, django_state(), FenceTable("Order", lock="orders/{id}"))
+        row = state.apps.get_model("shop.Order").objects.filter(pk=42)
+        for again in (FenceTable("Order", lock="orders/{id}"), FenceTable("Order", lock=False)):
+            migrate(connection, state.clone(), again)
+            migrate(connection, state, again, direction="unapply")
+
+            with pytest.raises(DatabaseError, match="no fence"):
+                row.update(total=1)
+            with pytest.raises(Invalid, match="orders/42"), fenced(lease, row):
+                row.update(total=1)
+
+        migrate(connection, state, UnfenceTable("Order"))
+        migrate(connection, state, FenceTable("Order"), direction="unapply")
+        assert row.update(total=1) == 1
 
 
 def test_flush_forgets_the_fences_of_deleted_rows(shop: Shop, monkeypatch: pytest.MonkeyPatch) -> None:

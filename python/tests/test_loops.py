@@ -142,14 +142,78 @@ def test_the_record_of_work_that_returned_after_a_stop(
         has_begun.set()
         return True
 
-    with (
-        fencepost.open(url) as locks,
-        host(locks, "schedule", "a", "* * * * * *", work=work, is_async=is_async, succeed_after_stop=succeeds),
-    ):
-        assert has_begun.wait(60)
-    shown = subprocess.check_output([os.environ["FENCEPOST_COMMAND"], "--store", url, "jobs", "a"], text=True)
+    terms: dict[str, Any] = {"time_zone": "UTC", "attempts": 3, "retry_pause": 0, "succeed_after_stop": succeeds}
+    with fencepost.open(url) as locks:
+        with pytest.raises(ZeroDivisionError):  # so that the host finds a tick to join
+            locks.on_schedule(DAILY, "a", **terms)(lambda: 1 / 0)()
+        with host(locks, "schedule", "a", DAILY, work=work, is_async=is_async, **terms):
+            assert has_begun.wait(60)
+    shown = show_job(url)
     assert record in shown
-    assert ("failed" in shown) != succeeds, shown
+    assert ("succeeded" in shown) == succeeds, shown
+
+
+@pytest.mark.parametrize("attempts", [1, 2])  # with 2, the next tick is too near for another attempt
+def test_a_cancellation_lets_a_run_finish_that_nobody_would_repeat(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, attempts: int
+) -> None:
+    monkeypatch.setattr("fencepost._aio_jobs._WARN_AFTER", 0)
+    url = f"file:{tmp_path}"
+
+    async def main() -> None:
+        has_begun = asyncio.Event()
+
+        async def work(_lease: object) -> None:
+            has_begun.set()
+            await asyncio.to_thread(until, lambda: "the shutdown is waiting for a run of a" in caplog.text)
+
+        async with await fencepost.aio.open(url) as locks:
+            job = asyncio.ensure_future(locks.schedule("a", "* * * * * *", work, attempts=attempts))
+            await has_begun.wait()
+            job.cancel()
+            with pytest.raises(asyncio.CancelledError):
+                await job
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert "succeeded" in show_job(url)
+
+
+@both_forms
+def test_close_gives_a_run_time_to_finish_and_to_record_its_end(tmp_path: Path, is_async: bool) -> None:
+    url, has_begun = f"file:{tmp_path}", Event()
+    locks = fencepost.open(url)
+
+    def is_closing() -> bool:
+        try:
+            with locks.lock("b"):
+                return False
+        except fencepost.Error:
+            return True
+
+    def work(_lease: object) -> None:
+        has_begun.set()
+        until(is_closing)
+
+    async def main() -> None:
+        async def run(lease: object) -> None:
+            await asyncio.to_thread(work, lease)
+
+        job = asyncio.ensure_future(locks.aio.schedule("a", "* * * * * *", run))
+        assert await asyncio.to_thread(has_begun.wait, 60)
+        await locks.aio.close()
+        await asyncio.gather(job, return_exceptions=True)
+
+    if is_async:
+        asyncio.run(main())
+    else:
+        with ThreadPoolExecutor() as pool, locks:
+            pool.submit(locks.schedule, "a", "* * * * * *", work)
+            assert has_begun.wait(60)
+    assert "succeeded" in show_job(url)
+
+
+def show_job(url: str) -> str:
+    return subprocess.check_output([os.environ["FENCEPOST_COMMAND"], "--store", url, "jobs", "a"], text=True)
 
 
 @both_forms

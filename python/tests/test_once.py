@@ -206,9 +206,27 @@ async def abandoned(locks: fencepost.Locks, key: str, **options: Any) -> asyncio
 def test_work_that_is_cut_off_logs_the_cure(
     locks: fencepost.Locks, options: dict[str, bool], advice: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    assert asyncio.run(abandoned(locks, "a", **options)).cancelled()
+    with mock.patch("fencepost._shielded._TIME_AT_END_OF_LOOP", 0.01):
+        assert asyncio.run(abandoned(locks, "a", **options)).cancelled()
     assert advice in caplog.text
     assert locks.once("a", lambda: "second") == "second"
+
+
+@pytest.mark.parametrize("shield", [None, True])
+def test_the_end_of_the_event_loop_waits_for_begun_work(locks: fencepost.Locks, shield: bool | None) -> None:
+    async def main() -> asyncio.Task[str]:
+        begun = asyncio.Event()
+
+        async def charge() -> str:
+            begun.set()
+            return await asyncio.sleep(0.05, "first")
+
+        caller = asyncio.create_task(locks.aio.once("a", charge, shield=shield))
+        await begun.wait()
+        return caller
+
+    assert asyncio.run(main()).cancelled()
+    assert locks.once("a", lambda: "second") == "first"
 
 
 @pytest.mark.parametrize("library", ["asyncio", "anyio"])

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from conftest import Servers
 from typing_extensions import assert_type
 
 import fencepost
@@ -49,6 +50,24 @@ def test_a_cell_changes_by_compare_and_set(locks: fencepost.Locks) -> None:
     assert stock.read() == 40
     stock.write(None)
     assert stock.read() is None
+
+
+def test_tasks_that_update_one_cell_do_not_conflict_again_and_again(servers: Servers, namespace: str) -> None:
+    tasks = 60
+    calls = 0
+
+    def add(count: int | None) -> int:
+        nonlocal calls
+        calls += 1
+        return (count or 0) + 1
+
+    async def add_all(cell: fencepost.aio.Cell) -> None:
+        await asyncio.gather(*(cell.update(add) for _ in range(tasks)))
+
+    with fencepost.open(servers["postgres"].url, namespace=namespace, fenced=False) as locks:
+        asyncio.run(add_all(locks.aio.cell("count")))
+        assert locks.cell("count").read() == tasks
+    assert calls <= 3 * tasks
 
 
 @pytest.mark.quick

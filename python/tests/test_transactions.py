@@ -5,15 +5,17 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import functools
-from collections.abc import AsyncIterator, Callable, Iterator
+import threading
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import fastapi
 import pytest
 import redis
 import sqlalchemy as sa
+from asgiref.sync import async_to_sync, sync_to_async
 from conftest import python
 from django.db import transaction
 from fastapi.testclient import TestClient
@@ -76,6 +78,55 @@ def test_nothing_begins_inside_atomic_unless_it_protects_no_rows(fencepost_store
         assert not runs
         call(in_transaction=True)
     assert runs == [1], "the refusal has used up no turn"
+
+
+@pytest.mark.usefixtures("django")
+@pytest.mark.parametrize("form", ["exclusive", "once", "once_per", "job", "lead"])
+def test_nothing_begins_below_async_to_sync_inside_atomic(
+    fencepost_store: MemoryStore, form: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencepost._atomic_blocks._SECONDS_TO_ANSWER", 60)
+    runs: list[int] = []
+
+    async def work() -> None:
+        runs.append(1)
+
+    @async_to_sync
+    async def call() -> None:
+        await cast("Awaitable[object]", FORMS[form](fencepost_store.locks.aio, work))
+
+    with transaction.atomic(), pytest.raises(fencepost.Invalid, match="before Django commits"):
+        call()
+    assert not runs
+    call()
+    assert runs == [1], "the refusal has used up no turn"
+
+
+@pytest.mark.usefixtures("django")
+@pytest.mark.parametrize("is_inside_atomic", [False, True])
+def test_a_busy_caller_of_async_to_sync_holds_up_no_lock(fencepost_store: MemoryStore, is_inside_atomic: bool) -> None:
+    has_begun, is_locked = threading.Event(), threading.Event()
+
+    def query_of_another_task() -> None:
+        with transaction.atomic():
+            has_begun.set()
+            assert is_locked.wait(60)
+
+    @async_to_sync
+    async def call() -> None:
+        query = asyncio.ensure_future(sync_to_async(query_of_another_task)())
+        await asyncio.to_thread(has_begun.wait, 60)
+        async with fencepost_store.locks.aio.lock("a"):
+            is_locked.set()
+            await query
+            await sync_to_async(lambda: None)()
+
+    if is_inside_atomic:
+        with transaction.atomic(), pytest.raises(fencepost.Invalid, match="before Django commits"):
+            call()
+    else:
+        call()
+    assert is_locked.is_set()
 
 
 @pytest.mark.usefixtures("django")

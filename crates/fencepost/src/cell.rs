@@ -26,6 +26,11 @@
 //! To update a Redis key or a PostgreSQL row of your own in the same way, see [`CompareAndSet`] and
 //! [`patterns::atomic`](crate::patterns::atomic).
 
+// # Design
+//
+// **After its first conflict, an update stands in line behind the others of its client.** Of those that read the cell at
+// the same time, only one can write it, so n of them would otherwise need n² requests.
+
 mod raw;
 
 use std::{fmt, future::Future, sync::Arc, time::Duration};
@@ -41,6 +46,8 @@ use fencepost_core::{
     limits::Ttl,
     name::LockName,
     owner::Owner,
+    record::Lines,
+    store::BoxFuture,
     update::{Found, Set, Shown},
 };
 use serde::{Serialize, de::DeserializeOwned};
@@ -68,6 +75,10 @@ enum Expires<T> {
     After(Ttl),
     By(fn(&T) -> Ttl),
 }
+
+/// The updates of a client that have met a conflict.
+#[derive(Default)]
+struct Conflicts(Lines);
 
 /// A value with its version, which is the condition of the next change.
 pub(crate) type Versioned<T> = Found<T, Expected>;
@@ -129,6 +140,15 @@ impl<T> Cell<T> {
         self.raw.client.cleaner.begin()
     }
 
+    /// Repeats an update that has met a conflict, after the others of this client that have.
+    ///
+    /// # Errors
+    /// That of `update`.
+    #[doc(hidden)] // for the Python package
+    pub async fn in_turn<A, E>(&self, update: BoxFuture<'_, Result<A, E>>) -> Result<A, E> {
+        self.raw.client.shared::<Conflicts>().0.in_turn(&self.raw.key, self.clock(), update).await
+    }
+
     /// Completes when the value may have another version than `seen`. Cancel safe.
     pub(crate) async fn changed_since(&self, seen: Option<Version>) -> Result<(), Error> {
         self.raw.changed_since(seen).await
@@ -169,11 +189,23 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     ///
     /// # Cancel safety
     /// If you drop the future, the change may or may not have been applied, but not more than once.
-    pub async fn update(&self, edit: impl FnMut(Option<T>) -> Edit<T> + Send) -> Result<Update<T>, Error>
+    pub async fn update(&self, mut edit: impl FnMut(Option<T>) -> Edit<T> + Send) -> Result<Update<T>, Error>
     where
         T: Send,
     {
-        CompareAndSet::update(&mut self.clone(), edit).await
+        let mut cell = self.clone();
+        let first = cell.update_within(1, &mut edit).await?;
+        if !matches!(first, Update::Contended { .. }) {
+            return Ok(first);
+        }
+
+        let mut update = self.in_turn(Box::pin(cell.update_within(MAX_CONFLICTS - 1, &mut edit))).await?;
+        if let Update::Written { conflicts, .. } | Update::Removed { conflicts } | Update::Contended { conflicts } =
+            &mut update
+        {
+            *conflicts += 1;
+        }
+        Ok(update)
     }
 
     /// Waits until the value may differ from `seen`, which is your last result of [`read`](Cell::read).

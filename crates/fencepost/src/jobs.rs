@@ -75,9 +75,6 @@ pub const MAX_JOBS: usize = 1000;
 /// How many recent runs the store keeps for each job, in addition to its last success and any that are still running.
 pub const MAX_RUNS: usize = 20;
 
-/// How many jobs a listing reads at a time.
-const READS_AT_ONCE: usize = 32;
-
 /// Reads the history of a namespace's jobs, and pauses or resumes them. Created by [`Locks::jobs`](crate::Locks::jobs).
 ///
 /// Use it to build a status page or a health check.
@@ -241,7 +238,7 @@ impl Jobs {
     pub async fn list(&self) -> Result<Vec<Job>, Error> {
         let names = Vec::from_iter(self.names()?.read().await?.unwrap_or_default());
         let mut jobs = Vec::new();
-        for names in names.chunks(READS_AT_ONCE) {
+        for names in names.chunks(self.client.store.capabilities().reads_at_once.max(1)) {
             jobs.extend(try_join_all(names.iter().map(|name| self.get(name))).await?);
         }
         jobs.retain(|job| !job.is_retired(wall_unix_ms(&*self.client.clock)));

@@ -240,6 +240,7 @@ mod risks;
 pub mod scheduler;
 mod scope;
 pub mod semaphore;
+mod skipping_clock;
 #[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
 pub mod sqlx;
 pub mod store;
@@ -259,6 +260,8 @@ pub use fencepost_core::{
 #[doc(hidden)]
 pub use fencepost_core::{capabilities, url};
 
+#[doc(hidden)]
+pub use crate::skipping_clock::SkippingClock;
 pub use crate::{
     lease::{Lease, LeaseWatcher},
     locks::{Locks, LocksBuilder},

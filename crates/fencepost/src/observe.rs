@@ -61,7 +61,7 @@ use std::{
 
 use fencepost_core::{
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, LossReason, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, LossReason, Patience, Release, Renewal},
     clock::{Clock, Moment},
     error::{Applied, Error},
     fence::Fence,
@@ -98,6 +98,15 @@ pub struct Observed {
     groups: Arc<Groups>,
     grants: Arc<OpenGrants>,
     losses: Arc<Losses>,
+    lease_metrics: LeaseMetrics,
+}
+
+/// Who counts grants, holders, losses and elections.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LeaseMetrics {
+    Here,
+    /// The parent of a private service, which also sees the losses that never reach the service.
+    InParent,
 }
 
 /// The metrics of a client that no call of its store shows. They are off unless the store is [`Observed`].
@@ -109,8 +118,10 @@ pub(crate) struct ClientMetrics {
 
 impl ClientMetrics {
     pub(crate) fn turn_on(&self, store: &Observed) {
-        self.elections.turn_on();
-        self.losses.get_or_init(|| store.losses.clone());
+        if store.lease_metrics == LeaseMetrics::Here {
+            self.elections.turn_on();
+            self.losses.get_or_init(|| store.losses.clone());
+        }
     }
 
     pub(crate) fn detached_losses(&self) -> DetachedLosses {
@@ -155,13 +166,26 @@ impl LossWitness for MissedWakeUps {
 impl Observed {
     /// Wraps `store`, and measures durations on `clock`.
     pub fn new(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Self {
-        Self::with_groups(store, clock, Vec::new())
+        Self::with_settings(store, clock, Vec::new(), LeaseMetrics::Here)
     }
 
-    pub(crate) fn with_groups(store: Arc<dyn Store>, clock: Arc<dyn Clock>, prefixes: Vec<String>) -> Self {
+    pub(crate) fn with_settings(
+        store: Arc<dyn Store>,
+        clock: Arc<dyn Clock>,
+        prefixes: Vec<String>,
+        lease_metrics: LeaseMetrics,
+    ) -> Self {
         let groups = Arc::new(Groups::new(store.capabilities().store, prefixes));
         let losses = Arc::new(Losses::new(groups.clone(), clock.clone()));
-        Self { cells: ObservedCells(store.clone()), store, clock, groups, grants: Arc::default(), losses }
+        Self {
+            cells: ObservedCells(store.clone()),
+            store,
+            clock,
+            groups,
+            grants: Arc::default(),
+            losses,
+            lease_metrics,
+        }
     }
 
     fn label(&self) -> &'static str {
@@ -169,6 +193,9 @@ impl Observed {
     }
 
     fn granted(&self, claim: &Claim, grant: &Grant) {
+        if self.lease_metrics == LeaseMetrics::InParent {
+            return;
+        }
         let series = self.groups.of(claim.name());
         series.increment("fencepost_acquired_total");
         let open = OpenGrant {
@@ -315,6 +342,10 @@ impl StoreLayer for Observed {
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         Box::pin(async move { self.noted(self.store.inspect(only).await) })
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        Box::pin(async move { self.noted(self.store.find_holder(name, owner).await) })
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {

@@ -14,7 +14,6 @@ pages! {
     Advice = "../../../docs/reference/advice.md";
     Connecting = "../../../docs/operations/connecting.md";
     Fenced = "../../../docs/guides/fence-a-resource.md";
-    Kubernetes = "../../../docs/stores/kubernetes.md";
     Library = "../../../docs/languages/rust.md";
     Patterns = "../../../docs/guides/patterns-without-a-lock.md";
     Primitives = "../../../docs/reference/primitives.md";

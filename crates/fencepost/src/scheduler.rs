@@ -11,12 +11,11 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # async fn write_report(_tick_unix_ms: u64) -> std::io::Result<()> { Ok(()) }
 //! use fencepost::{Locks, scheduler::Schedule};
-//! use std::time::Duration;
 //!
 //! let locks = Locks::open("memory:scheduler").await?.for_efficiency();
 //! let nightly = Schedule::new("0 3 * * *", "Europe/Berlin")?;
-//! let job = locks.on_schedule("report", nightly)?.attempts(3);
-//! let job = job.stop_timeout(Duration::from_secs(20));
+//! // The work doesn't watch the stop signal, so it never returns half done.
+//! let job = locks.on_schedule("report", nightly)?.succeed_after_stop();
 //!
 //! let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
 //! let reports = tokio::spawn(async move {
@@ -26,7 +25,7 @@
 //!     running.await.map(drop)
 //! });
 //!
-//! // At the shutdown, a running report gets 20 s to finish.
+//! // At the shutdown, a running report finishes first.
 //! drop(stop);
 //! reports.await??;
 //! locks.close().await;
@@ -41,6 +40,7 @@ mod scheduled;
 mod call;
 mod decision;
 mod latest;
+mod remote;
 mod settings;
 mod timer;
 mod turn;
@@ -48,6 +48,7 @@ mod turn;
 pub use self::{
     call::{ScheduledCall, TickBegun},
     latest::{LatestTick, Outlook},
+    remote::{LastRun, RemoteTimer, Step},
     running::TickOutcome,
     scheduled::{DEFAULT_RETRY_PAUSE, Scheduled},
     timer::{DueRun, Timer},

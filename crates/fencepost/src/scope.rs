@@ -72,7 +72,7 @@ async fn run<R: Take, T, E: From<Error>>(
         scope.check().inspect_err(log)?;
         tokio::select! {
             biased;
-            loss = first_loss(&scope.watchers) => {
+            loss = scope.lost() => {
                 log(&loss);
                 Err(loss.into())
             }
@@ -100,6 +100,11 @@ impl<G: Guard> Scope<G> {
 
     pub(crate) fn check(&self) -> Result<(), Error> {
         self.watchers.iter().try_for_each(LeaseWatcher::check)
+    }
+
+    /// Waits until one of the leases is lost.
+    pub(crate) fn lost(&self) -> BoxFuture<'_, Error> {
+        first_loss(&self.watchers)
     }
 
     /// Releases the lock. Returns the error for finished work if the lease had ended before.

@@ -26,6 +26,8 @@ pub mod http;
 #[cfg(feature = "redis")]
 mod keys;
 mod objects;
+#[doc(hidden)]
+pub mod postgres;
 mod record;
 #[doc(hidden)]
 pub mod setting;

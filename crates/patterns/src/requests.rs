@@ -123,8 +123,8 @@ impl Requests {
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {
         let table = &self.0;
         // The hash includes the table's `oid`, which is the same however a client spells the table's name.
-        let lock =
-            "SELECT pg_try_advisory_xact_lock(hashtextextended($1, $2::text::regclass::oid::bigint)), sha256($3)";
+        let lock = "SELECT pg_catalog.pg_try_advisory_xact_lock(\
+            pg_catalog.hashtextextended($1, $2::text::regclass::oid::bigint)), pg_catalog.sha256($3)";
         let row = transaction.query_one(lock, &[&key, table, &payload]).await?;
         let (has_lock, fingerprint): (bool, Option<Vec<u8>>) = (row.try_get(0)?, row.try_get(1)?);
         // A statement of its own, which sees what the previous holder of the lock has committed. Another repeat may
@@ -161,7 +161,7 @@ impl Requests {
 
         let table = &self.0;
         let keep = format!(
-            "INSERT INTO {table} VALUES ($1, $2, $3, clock_timestamp() + $4 * interval '1 second')
+            "INSERT INTO {table} VALUES ($1, $2, $3, clock_timestamp() + $4::float * interval '1 second')
              ON CONFLICT (key) DO UPDATE SET fingerprint = excluded.fingerprint, result = excluded.result,
                  kept_until = excluded.kept_until"
         );

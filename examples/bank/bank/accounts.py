@@ -40,11 +40,7 @@ Key = Annotated[str, Header(alias="Idempotency-Key", pattern="^[!-~]{1,100}$")]
 async def transfer(user: CurrentUser, key: Key, source: Number, target: Number, amount: Number) -> None:
     """Move money, once for each key of the paying account. The block commits, and then the locks end."""
     rows = {f"accounts/{each}": select(Account).filter_by(id=each) for each in (source, target)}
-    async with (
-        locks.aio.several(rows, wait=30) as both,
-        new_session() as session,
-        fenced_async(session, both, rows),
-    ):
+    async with new_session() as session, fenced_async(session, locks.aio.several(rows, wait=30), rows):
         payer = await session.get_one(Account, source)
         payee = await session.get_one(Account, target)
         if payer.owner != user.name:

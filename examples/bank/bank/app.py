@@ -29,9 +29,10 @@ app.include_router(accounts.router)
 
 @app.exception_handler(fencepost.Error)
 async def explain(_request: Request, error: fencepost.Error) -> JSONResponse:
-    """Ask for a retry. `Lost` can come after the commit, but the key keeps a retry from moving money twice."""
+    """Ask for a retry. After `CommitUnknown`, the key keeps it from moving money twice."""
     if isinstance(error, fencepost.MissingRow):
         return JSONResponse({"detail": f"{error.lock} does not exist"}, 404)
-    if isinstance(error, (fencepost.Busy, fencepost.Lost, fencepost.Stale, fencepost.Unavailable)):
+    rolled_back = (fencepost.Busy, fencepost.Lost, fencepost.Stale, fencepost.Unavailable)
+    if isinstance(error, (*rolled_back, fencepost.CommitUnknown)):
         return JSONResponse({"detail": "send the same request again"}, 503)
     raise error

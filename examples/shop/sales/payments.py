@@ -22,7 +22,7 @@ def transfer(reference: str, source: int, target: int, amount: int) -> None:
     if source == target:
         raise RefusedError("the two accounts are the same")
     rows = {f"accounts/{key}": Account.objects.filter(pk=key) for key in (source, target)}
-    with locks.several(rows, ttl=settings.LOCK_TTL, wait=10) as both, fenced(both, rows):
+    with fenced(locks.several(rows, ttl=settings.LOCK_TTL, wait=10), rows):
         if earlier := Transfer.objects.filter(source=source, reference=reference).first():
             if (earlier.target_id, earlier.amount) != (target, amount):
                 raise ReferenceReusedError("another transfer has this reference")
@@ -43,7 +43,7 @@ def pay(order_id: int) -> None:
     orders = Order.objects.filter(pk=order_id)
     account_id = orders.get().account_id  # it never changes, so it needs no lock
     accounts = Account.objects.filter(pk=account_id)
-    with locks.lock(f"accounts/{account_id}", ttl=settings.LOCK_TTL, wait=10) as lease, fenced(lease, accounts, orders):
+    with fenced(locks.lock(f"accounts/{account_id}", ttl=settings.LOCK_TTL, wait=10), accounts, orders):
         order = orders.get()
         account = accounts.get()
         if order.state != "new":

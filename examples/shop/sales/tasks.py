@@ -6,8 +6,8 @@ from django.db import OperationalError
 import fencepost
 from sales import payments
 
-# After these errors, the same call can succeed.
-TRY_AGAIN = (fencepost.Busy, fencepost.Lost, fencepost.Stale, fencepost.Unavailable)
+# After these errors, the same call can succeed. `CommitUnknown` belongs here only because each call is safe to repeat.
+TRY_AGAIN = (fencepost.Busy, fencepost.CommitUnknown, fencepost.Lost, fencepost.Stale, fencepost.Unavailable)
 
 
 @shared_task(

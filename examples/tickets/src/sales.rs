@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State, http::StatusCode};
 use fencepost::{
     patterns::rate::{self, Decision, Rate},
-    sqlx::{Row, fenced},
+    sqlx::Row,
 };
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, PgPool};
@@ -30,11 +30,10 @@ pub async fn sell(State(shop): State<Arc<Shop>>, Json(order): Json<Order>) -> Re
     limit_rate(&shop, &order.buyer).await?;
     find_show(&shop.pool, order.show).await?;
 
-    // Dropping the lease releases the lock, even if the client hangs up.
-    let lock = shop.locks.lock(format!("shows/{}", order.show));
-    let lease = lock.ttl(TTL).wait(WAIT).await?;
-    let show = Row::new(&lease, "shows").key("id", order.show);
-    let ticket = fenced(&shop.pool, &[show], async |db| take_seat(db, &order).await).await?;
+    // If the client hangs up, the call is dropped, which releases the lock.
+    let lock = shop.locks.lock(format!("shows/{}", order.show)).ttl(TTL).wait(WAIT);
+    let show = Row::of("shows").key("id", order.show);
+    let ticket = lock.run_fenced(&shop.pool, [show], async |db| take_seat(db, &order).await).await?;
     Ok(Json(ticket))
 }
 

@@ -18,6 +18,11 @@ class Connected(Database):
         super().__init__(connection.vendor, connection)
         self.connection = connection
 
+    @property
+    def driver(self) -> object:
+        """The driver's own connection."""
+        return self.connection.connection
+
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
         with self.connection.cursor() as cursor:

@@ -14,6 +14,8 @@ from fencepost.django.transactions import bypass
 from fencepost.sql import install_statements, removal_statements
 
 _WRITE = re.compile(r"(\s|--.*\n|/\*.*?\*/)*(INSERT|UPDATE|DELETE|REPLACE|MERGE|WITH)\b", re.IGNORECASE)
+# The option of a model's state that holds its fence's column and lock. Django ignores options that begin with `_`.
+_FENCE = "_fencepost_fence"
 
 
 class _TableOperation(Operation):  # type: ignore[misc]
@@ -22,8 +24,9 @@ class _TableOperation(Operation):  # type: ignore[misc]
         self.column = column
         self.lock = lock
 
-    def state_forwards(self, app_label: str, state: Any) -> None:
-        """Change nothing: the model needs no field for the fence."""
+    def _options(self, app_label: str, state: Any) -> dict[str, Any]:
+        model = state.models.get((app_label, self.model_name.lower()))
+        return model.options if model else {}
 
     def _install(self, dialect: str, model: Any) -> list[str]:
         key = [field.column for field in key_of(model)]
@@ -50,13 +53,24 @@ class FenceTable(_TableOperation):
         """Return the line that `migrate --plan` prints."""
         return f"Fence the table of {self.model_name}"
 
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        """Note the fence, so that the reverse of a later `FenceTable` can restore it. The model needs no field."""
+        options = self._options(app_label, state)
+        _, earlier_lock = options.get(_FENCE, (None, False))
+        options[_FENCE] = (self.column, earlier_lock if self.lock is None else self.lock)
+
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         """Add the column and the check."""
         self._apply(self._install, app_label, schema_editor, to_state)
 
     def database_backwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
-        """Remove the check. The column stays, and no earlier trigger comes back."""
-        self._apply(self._removal, app_label, schema_editor, from_state)
+        """Restore the check of the previous `FenceTable`. If there is none, remove the check, but keep the column."""
+        if earlier := self._options(app_label, to_state).get(_FENCE):
+            column, lock = earlier
+            restore = FenceTable(self.model_name, column, lock=None if self.lock is None else lock)
+            restore.database_forwards(app_label, schema_editor, from_state, to_state)
+        else:
+            self._apply(self._removal, app_label, schema_editor, from_state)
 
 
 class UnfenceTable(_TableOperation):
@@ -65,6 +79,10 @@ class UnfenceTable(_TableOperation):
     def describe(self) -> str:
         """Return the line that `migrate --plan` prints."""
         return f"Remove the fence from the table of {self.model_name}"
+
+    def state_forwards(self, app_label: str, state: Any) -> None:
+        """Note that the model has no fence any more."""
+        self._options(app_label, state).pop(_FENCE, None)
 
     def database_forwards(self, app_label: str, schema_editor: Any, from_state: Any, to_state: Any) -> None:
         """Remove the check and the tombstones. The column stays."""

@@ -12,6 +12,7 @@ from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
 from fencepost._connections import send
 from fencepost._options import Span
+from fencepost._outcomes import holding
 from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
 from fencepost.django._rows import Connected, loads_related_rows
 from fencepost.errors import Invalid
@@ -42,15 +43,42 @@ def fenced(
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
+    Pass a request such as `locks.lock("orders/42")`, and the block takes and releases the lock itself. It then
+    succeeds if and only if the database has committed, and raises `CommitUnknown` if the commit gets no reply. Pass a
+    lease instead if the lock must also cover other work.
+
     Name all rows that the block reads, as in `Order.objects.filter(pk=42)`, and load them inside it. From the start of
     the block, no older holder can change them. If a newer holder has reached one of the rows, the block rolls back and
     raises `Stale`, and if the lease ends before the commit, it raises `Lost`.
 
-    For a lease of several locks, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
+    For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
     """
-    block = Block(lease, (rows, *more), column, missing_ok)
+    with holding(lease) as held, _run(Block(held, (rows, *more), column, missing_ok)):
+        yield
+
+
+@contextlib.contextmanager
+def bypass(using: str = DEFAULT_DB_ALIAS) -> Iterator[None]:
+    """Run the block atomically, and let it write to fenced tables without a lock, as new rows, tests and repairs must.
+
+    Don't change a row that a holder may have read, because the holder won't notice and can overwrite your change.
+    `bypass` also works as a decorator, and inside `fenced`.
+    """
+    connection = connections[using]
+    if connection.vendor not in ("postgresql", "mysql"):
+        with transaction.atomic(using):
+            yield
+        return
+    database = Connected(connection)
+    with database.restoring(database.in_transaction), transaction.atomic(using):
+        database.bypass()
+        yield
+
+
+@contextlib.contextmanager
+def _run(block: Block) -> Iterator[None]:
     aliases = set(map(_alias, block.rows))
     if len(aliases) > 1:
         raise Invalid("these rows are in several databases, which share no transaction; use a block for each")
@@ -77,24 +105,6 @@ def fenced(
             if database.connection.needs_rollback:
                 raise block.fail(failed_transaction())
             block.check()
-
-
-@contextlib.contextmanager
-def bypass(using: str = DEFAULT_DB_ALIAS) -> Iterator[None]:
-    """Run the block atomically, and let it write to fenced tables without a lock, as new rows, tests and repairs must.
-
-    Don't change a row that a holder may have read, because the holder won't notice and can overwrite your change.
-    `bypass` also works as a decorator, and inside `fenced`.
-    """
-    connection = connections[using]
-    if connection.vendor not in ("postgresql", "mysql"):
-        with transaction.atomic(using):
-            yield
-        return
-    database = Connected(connection)
-    with database.restoring(database.in_transaction), transaction.atomic(using):
-        database.bypass()
-        yield
 
 
 @contextlib.contextmanager

@@ -20,12 +20,13 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Claim, Holding, Release},
+    claim::{Claim, Holder, Holding, Release},
     clock::{self, Clock, Moment},
     error::{Error, ErrorKind},
     layer::StoreLayer,
     mutex::Mutex,
     name::LockName,
+    owner::Owner,
     store::{BoxFuture, Store},
     task,
 };
@@ -172,6 +173,10 @@ impl StoreLayer for LateClaims {
             ended.for_each(|followed| followed.stage = Stage::Ended);
             Ok(answer)
         })
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        self.store.find_holder(name, owner)
     }
 
     fn close(&self) -> BoxFuture<'_, ()> {

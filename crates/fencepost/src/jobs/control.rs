@@ -33,11 +33,15 @@ impl Jobs {
         let now = wall_unix_ms(&*self.client.clock);
         let missed_unix_ms = job.missed_tick(now);
         let Some((schedule, time_zone)) = job.schedule.zip(job.time_zone) else {
-            let message = format!("the store has no scheduled job named {name:?}, so nothing was paused");
+            let (cause, advice) = if job.runs.is_empty() {
+                (format!("the store has no scheduled job named {name:?}"), "check the name with `fencepost jobs`")
+            } else {
+                let advice = "a pause holds up neither manual runs nor periods, so stop whatever starts this job";
+                (format!("the job {name:?} has runs but no schedule in this store"), advice)
+            };
+            let message = format!("{cause}, so nothing was paused");
             let error = Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied();
-            return Err(error.advise(
-                "check the name with `fencepost jobs`, or if the job is new, wait until a host has loaded it",
-            ));
+            return Err(error.advise(format!("{advice}, or if the job is new, wait until a host has loaded it")));
         };
 
         let until_unix_ms = now + span.as_millis() as u64;

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{LossReason, Mode},
+    claim::{Claim, LossReason, Mode},
     purpose::Purpose,
 };
 
@@ -24,6 +24,12 @@ impl<P: Purpose, H: Hold> Lease<P, H> {
     /// This call is cancel safe, because it only reads.
     pub async fn broken_by(&self) -> Option<Break> {
         self.held.broken_by().await
+    }
+
+    /// For the service: the claim with which it renews the lease after detaching it.
+    #[doc(hidden)]
+    pub fn claim(&self) -> &Arc<Claim> {
+        &self.held.state.claim
     }
 }
 

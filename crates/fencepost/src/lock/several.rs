@@ -99,7 +99,8 @@ impl<P: Purpose> SeveralRequest<P> {
     }
 
     /// Like `attempt`, but if it gets only some of the locks, it waits for their release.
-    pub(crate) async fn acquire_or_release(self) -> Result<Attempt<Several<P>>, Error> {
+    #[doc(hidden)] // for the service
+    pub async fn acquire_or_release(self) -> Result<Attempt<Several<P>>, Error> {
         let mut several = Several { leases: Vec::new() };
         let Some(failure) = self.take_into(&mut several).await.transpose() else {
             return Ok(Attempt::Acquired(several));
@@ -185,6 +186,12 @@ impl<P: Purpose> Several<P> {
     /// There is a single lease if the store granted all locks in one step, and otherwise one per lock, sorted by name.
     pub fn leases(&self) -> &[Lease<P>] {
         &self.leases
+    }
+
+    /// For the service: turns this guard into its [`leases`](Self::leases).
+    #[doc(hidden)]
+    pub fn into_leases(self) -> Vec<Lease<P>> {
+        self.leases
     }
 
     /// Checks that all the leases are still valid, like [`Lease::check`].

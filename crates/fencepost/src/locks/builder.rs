@@ -16,7 +16,7 @@ use fencepost_core::{
 use super::Locks;
 use crate::{
     client::Client,
-    observe::{ClientMetrics, Observed},
+    observe::{ClientMetrics, LeaseMetrics, Observed},
     outage, registry,
     risks::Access,
 };
@@ -47,6 +47,7 @@ pub struct LocksBuilder<'a> {
     password: Option<Secret>,
     observed: bool,
     metric_groups: Vec<String>,
+    lease_metrics: LeaseMetrics,
     wait: Wait,
     access: Access,
 }
@@ -71,6 +72,7 @@ impl<'a> LocksBuilder<'a> {
             password: None,
             observed: false,
             metric_groups: Vec::new(),
+            lease_metrics: LeaseMetrics::Here,
             wait: Wait::Once,
             access: Access::Locking,
         }
@@ -142,6 +144,13 @@ impl<'a> LocksBuilder<'a> {
         self.observed()
     }
 
+    /// Leaves the metrics of grants, holders, losses and elections to the parent process, so a free lock changes none.
+    #[doc(hidden)] // for a private service
+    pub fn with_lease_metrics_in_parent(mut self) -> Self {
+        self.lease_metrics = LeaseMetrics::InParent;
+        self
+    }
+
     /// Sets how long [`open`](Self::open) waits for a store that is unreachable or read-only, as during a restart or a
     /// switchover.
     ///
@@ -178,7 +187,9 @@ impl<'a> LocksBuilder<'a> {
             )
         };
         let mut store = outage::open_within(self.wait, &*self.clock, open).await?;
-        let observe = || Arc::new(Observed::with_groups(store.clone(), self.clock.clone(), self.metric_groups));
+        let observe = || {
+            Arc::new(Observed::with_settings(store.clone(), self.clock.clone(), self.metric_groups, self.lease_metrics))
+        };
         let observed = self.observed.then(observe);
         if let Some(observed) = &observed {
             store = observed.clone();

@@ -14,12 +14,12 @@ impl<P: Purpose> Locks<P> {
     /// that exits right away can leave the lock held for its whole TTL.
     ///
     /// The call first waits up to 20 s for the work of [`Once::spawn`]. From then on, waiting and new requests fail with
-    /// [`ErrorKind::Closed`], and leaders, scheduled runs and shards are stopped. Leases that the calling task or thread
-    /// holds itself are released at once, unless a `run` or `lost` is watching them.
+    /// [`ErrorKind::Closed`], and leaders and shards are stopped. Leases that the calling task or thread holds itself
+    /// are released at once, unless a `run` or `lost` is watching them.
     ///
-    /// All other work under a lock gets 10 s to finish, within those 20 s. After that, its lease is lost with the reason
-    /// [`Closed`], but the lock stays held until the guard is dropped or the TTL runs out. Releasing the locks and
-    /// closing the connections takes at most five more seconds.
+    /// All other work under a lock, including a scheduled run, gets 10 s to finish, within those 20 s. After that, its
+    /// lease is lost with the reason [`Closed`], but the lock stays held until the guard is dropped or the TTL runs out.
+    /// Releasing the locks and closing the connections takes at most five more seconds.
     ///
     /// # Cancel safety
     /// If you drop the future while it is waiting for work, the client accepts no more such work, but goes on renewing

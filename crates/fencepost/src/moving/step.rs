@@ -136,6 +136,7 @@ pub(crate) fn capabilities(step: Step, main: &Capabilities, other: &Capabilities
         in_process: old.in_process || new.in_process,
         partial_losses: true,
         precision: old.precision.max(new.precision),
+        reads_at_once: old.reads_at_once.min(new.reads_at_once),
         ..Capabilities::new(PAIR, if step == Step::Two { "OLD?moving_to=NEW" } else { "NEW?moving_from=OLD" })
     }
 }

@@ -28,6 +28,17 @@ pub(super) enum Decision {
     Skip,
 }
 
+impl Decision {
+    /// A client of the service whose schedule is new must ask again in time, even if the tick needs no further look.
+    pub(super) fn asking_again_within(self, limit: Option<Duration>) -> Self {
+        match (self, limit) {
+            (Self::Wait(pause), Some(limit)) => Self::Wait(pause.min(limit)),
+            (Self::Skip, Some(pause)) => Self::Wait(pause),
+            (decision, _) => decision,
+        }
+    }
+}
+
 /// When a host came to a tick.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Arrival {

@@ -39,7 +39,7 @@ pub enum LatestTick {
     Over,
 }
 
-/// For the service, which does not know when its client has started.
+/// For the service: the state of the latest tick, and what it means for a client whose start is not known.
 #[doc(hidden)]
 #[derive(Debug)]
 #[non_exhaustive]
@@ -50,6 +50,9 @@ pub struct Outlook {
     pub catch_up: bool,
     /// The warning for such a client, if it is too late.
     pub missed: Option<String>,
+    pub(super) tick_unix_ms: u64,
+    pub(super) state: TickState,
+    pub(super) ask_again: Option<Duration>,
 }
 
 impl<P: Purpose> Scheduled<P> {
@@ -74,18 +77,16 @@ impl<P: Purpose> Scheduled<P> {
         let ticks @ (latest, next) = settings.ticks_around(now)?;
         let (state, ask_again) = settings.load_and_read_state(latest, None).await?;
         let ask_again = ask_again.filter(|pause| *pause < Duration::from_millis(next - now));
-        // A client with a new schedule must ask again in time, even if the tick needs no further look.
-        let decision = match (settings.decide(Arrival::Again, state, ticks), ask_again) {
-            (Decision::Wait(pause), Some(limit)) => Decision::Wait(pause.min(limit)),
-            (Decision::Skip, Some(pause)) => Decision::Wait(pause),
-            (decision, _) => decision,
-        };
+        let decision = settings.decide(Arrival::Again, state, ticks).asking_again_within(ask_again);
 
         let arrival = settings.arrival_after(latest, now);
         Ok(Outlook {
             latest: LatestTick::of(decision),
             catch_up: settings.decide(arrival, state, ticks) == Decision::Run,
             missed: settings.missed_tick_warning(arrival, state, latest),
+            tick_unix_ms: latest,
+            state,
+            ask_again,
         })
     }
 

@@ -8,6 +8,7 @@ use std::{
     panic::{AssertUnwindSafe, resume_unwind},
     pin::pin,
     thread,
+    time::Duration,
 };
 
 use fencepost_core::{
@@ -34,6 +35,8 @@ use crate::{
 
 /// The record omits the panic's message, since every client of the store can read it.
 const PANICKED: &str = "the work panicked";
+/// How long a shutdown waits for a run before it says why.
+const WARN_AFTER: Duration = Duration::from_secs(10);
 
 /// What happened in a call to [`Scheduled::run`].
 ///
@@ -177,10 +180,12 @@ impl<P: Purpose> Scheduled<P> {
 
     /// Like [`run_forever`](Self::run_forever), but returns the output of `stop` once that future completes.
     ///
-    /// By default, a run that is in progress is dropped immediately and its lock is released, so set a
-    /// [`stop_timeout`](Self::stop_timeout) to let it finish. Without one, the run is recorded as failed even if the
-    /// work has just returned `Ok`. If the job has several attempts, a stopped run does not use one up, so a deployment
-    /// cannot exhaust them.
+    /// A run that is in progress may finish first, unless [another attempt would repeat it](TickTurn::repeatable_for).
+    /// Such a run is dropped immediately and doesn't use up an attempt, so a deployment cannot exhaust them. Set a
+    /// [`stop_timeout`](Self::stop_timeout) to give every run the same time instead.
+    ///
+    /// Work that returns `Ok` after the stop counts as failed, because it may have watched the same signal and ended
+    /// early. To count it as a success, set [`succeed_after_stop`](Self::succeed_after_stop) or a `stop_timeout`.
     ///
     /// # Errors
     /// The same as for [`Timer::next`].
@@ -195,7 +200,6 @@ impl<P: Purpose> Scheduled<P> {
         self.log_warnings();
         let name = &self.settings.name;
         let clock = &*self.settings.client.clock;
-        let may_finish = !self.stop_timeout.is_zero();
         let mut stop = pin!(stop);
         let mut timer = Timer::starting_at(wall_unix_ms(clock));
 
@@ -211,10 +215,7 @@ impl<P: Purpose> Scheduled<P> {
                 let mut running = pin!(lease.run(AssertUnwindSafe(async { work(&lease, &turn).await }).catch_unwind()));
                 tokio::select! {
                     biased;
-                    stopped = &mut stop => match may_finish {
-                        true => (Some(stopped), clock::within(clock, self.stop_timeout, running).await),
-                        false => (Some(stopped), None),
-                    },
+                    stopped = &mut stop => (Some(stopped), self.wind_down(&turn, running).await),
                     // The work may have seen the same signal first, and returned early.
                     result = &mut running => (unconstrained(&mut stop).now_or_never(), Some(result)),
                 }
@@ -224,9 +225,8 @@ impl<P: Purpose> Scheduled<P> {
             if let Some(failure) = ended.as_ref().and_then(Ended::failure) {
                 tracing::warn!("a run of {name:?} has failed: {failure}");
             }
-            // After the stop signal, a run counts as stopped unless it succeeds or loses its lease in `stop_timeout`.
             match ended.map(|ended| (ended.outcome(), ended.reason())) {
-                Some((outcome, reason)) if stopped.is_none() || may_finish && outcome != Outcome::Failed => {
+                Some((outcome, reason)) if stopped.is_none() || self.counts_after_stop(&turn, outcome) => {
                     if let Err(error) = turn.finish_with_record(outcome, None, recording.because(reason)).await {
                         tracing::warn!("{error}");
                     }
@@ -248,6 +248,41 @@ impl<P: Purpose> Scheduled<P> {
                 return Ok(stopped);
             }
         }
+    }
+
+    /// Gives a run its time after the stop signal. Returns its result, or `None` if it has to be dropped.
+    async fn wind_down<T>(&self, turn: &TickTurn, running: impl Future<Output = T>) -> Option<T> {
+        match self.time_to_finish(turn) {
+            Some(Duration::ZERO) => None,
+            Some(limit) => clock::within(&*self.settings.client.clock, limit, running).await,
+            None => {
+                let mut running = pin!(running);
+                if let Some(result) = clock::within(&*self.settings.client.clock, WARN_AFTER, &mut running).await {
+                    return Some(result);
+                }
+                tracing::warn!(
+                    "the shutdown is waiting for a run of {:?}, which nobody would repeat; set `stop_timeout` or \
+                     `max_hold` to limit a run",
+                    self.settings.name
+                );
+                Some(running.await)
+            }
+        }
+    }
+
+    /// Whether a run that ends after the stop signal is recorded with this outcome, rather than as stopped.
+    fn counts_after_stop(&self, turn: &TickTurn, outcome: Outcome) -> bool {
+        match outcome {
+            Outcome::Succeeded => self.succeeds_after_stop || self.stop_timeout.is_some_and(|limit| !limit.is_zero()),
+            Outcome::Failed => false,
+            _ => self.time_to_finish(turn) != Some(Duration::ZERO),
+        }
+    }
+
+    /// How long a run may continue after the stop signal. `None` means until it ends.
+    fn time_to_finish(&self, turn: &TickTurn) -> Option<Duration> {
+        let would_be_repeated = !turn.repeatable_for().is_zero();
+        self.stop_timeout.or(would_be_repeated.then_some(Duration::ZERO))
     }
 
     async fn acquire(&self, wait: Wait) -> Result<Attempt<Lease<P>>, Error> {

@@ -71,7 +71,8 @@ pub struct Scheduled<P> {
     pub(super) settings: Settings,
     /// The wait timeout in it is not used: that is in `settings`.
     pub(super) options: LeaseOptions,
-    pub(super) stop_timeout: Duration,
+    pub(super) stop_timeout: Option<Duration>,
+    pub(super) succeeds_after_stop: bool,
     purpose: PhantomData<fn() -> P>,
 }
 
@@ -90,7 +91,8 @@ impl<P: Purpose> Scheduled<P> {
             allowed_delay: None,
             wait: None,
         };
-        Ok(Self { settings, options: LeaseOptions::default(), stop_timeout: Duration::ZERO, purpose: PhantomData })
+        let options = LeaseOptions::default();
+        Ok(Self { settings, options, stop_timeout: None, succeeds_after_stop: false, purpose: PhantomData })
     }
 
     /// Sets how many times a tick may be attempted across all hosts, from 1 to [`MAX_ATTEMPTS`]. The default is 1.
@@ -130,13 +132,22 @@ impl<P: Purpose> Scheduled<P> {
     }
 
     /// Sets how long [`run_until`](Scheduled::run_until) lets a run continue after the stop signal before it drops the
-    /// work. The default is zero.
+    /// work. By default there is no limit, but a run that another attempt would repeat is dropped at once.
     ///
     /// Work that returns `Ok` within this time counts as a success. So if your work watches the same signal and ends
     /// early, it must return an error, which records the run as stopped. Call [`Locks::close`](crate::Locks::close)
-    /// only after `run_until` has returned, because closing ends the run's lease.
+    /// only after `run_until` has returned, because closing gives a run only 10 s.
     pub fn stop_timeout(mut self, limit: Duration) -> Self {
-        self.stop_timeout = limit;
+        self.stop_timeout = Some(limit);
+        self
+    }
+
+    /// Counts a run as a success if its work returns `Ok` after the stop signal of [`run_until`](Scheduled::run_until).
+    ///
+    /// By default such a run counts as failed, because the work may have seen the same signal and returned half done.
+    /// Set this if your work doesn't watch that signal, or returns an error whenever it ends early.
+    pub fn succeed_after_stop(mut self) -> Self {
+        self.succeeds_after_stop = true;
         self
     }
 

@@ -33,7 +33,7 @@ use crate::{
 const READ_CLOCK_EVERY: Duration = Duration::from_secs(10);
 /// How long a host whose last run has failed lets the others go first. Otherwise a broken host with the earliest clock
 /// would take every tick and attempt.
-const HEAD_START: Duration = Duration::from_secs(1);
+pub(super) const HEAD_START: Duration = Duration::from_secs(1);
 
 /// The timer behind [`Scheduled::run_forever`], for writing your own loop when the work is not a future.
 ///

@@ -1,12 +1,16 @@
 //! One attempt at a tick, from its claim to its end.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use fencepost_core::{
     claim::Claimant,
+    clock::wall_unix_ms,
     error::{Error, ErrorKind},
     fence::Fence,
     purpose::Purpose,
@@ -42,6 +46,10 @@ pub struct TickTurn {
 }
 
 impl TickTurn {
+    /// How long a stopped run and the start of its next attempt may take. A later tick would take that attempt's place.
+    #[doc(hidden)]
+    pub const HAND_OVER: Duration = Duration::from_secs(30);
+
     /// Returns the scheduled time of this run, in milliseconds since 1970.
     ///
     /// It is the same for every attempt, so use it rather than the current time to name what the work produces.
@@ -63,8 +71,20 @@ impl TickTurn {
         self.attempt.counted < self.settings.attempts
     }
 
+    /// Returns for how much longer another attempt would repeat this run if a shutdown stopped it. Once that is zero,
+    /// let the run finish, or its work is lost.
+    ///
+    /// It is always zero for a job with one attempt, and otherwise ends 30 s before the next tick. It sends no
+    /// request, so it doesn't know whether the job has been paused.
+    pub fn repeatable_for(&self) -> Duration {
+        let Settings { client, schedule, attempts, .. } = &self.settings;
+        let Some(next) = schedule.next_tick(self.tick_unix_ms).filter(|_| *attempts > 1) else { return Duration::ZERO };
+        Duration::from_millis(next.saturating_sub(wall_unix_ms(&*client.clock))).saturating_sub(Self::HAND_OVER)
+    }
+
     /// Records the start of this run in the job's [history](crate::jobs). The write happens in the background.
     pub fn record_run(&self) -> Recording {
+        self.lease.state.note_scheduled_run();
         Recording::start(self.settings.name.clone(), self.lease.clone(), self.fence, self.timing())
     }
 

@@ -11,7 +11,7 @@
 //! **The user's timeouts count all tries together.** The server sees only single tries, so the client measures the
 //! time, and then lets the server raise its usual error.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use fencepost_core::clock::{self, BootClock, Clock, Moment};
 use sqlx::{Pool, Transaction};
@@ -20,7 +20,7 @@ use super::{
     Database, Error, Row,
     checkout::Checkout,
     database::{Advance, sql},
-    row::{self, Version},
+    row::{self, Advanced},
 };
 
 /// How often the advance is repeated after a deadlock or a serialization failure.
@@ -33,7 +33,7 @@ const WARN_AFTER: Duration = Duration::from_millis(500);
 /// The transaction of the work, after the advance has committed.
 pub(super) struct Begun<'c, DB: Database> {
     pub(super) transaction: Transaction<'c, DB>,
-    pub(super) versions: Vec<Version>,
+    pub(super) advanced: Vec<Advanced<DB>>,
 }
 
 /// The tries to advance the rows of one call.
@@ -60,27 +60,27 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
 
     pub(super) async fn advance<'c>(&mut self, checkout: &'c mut Checkout<DB>) -> Result<Begun<'c, DB>, Error> {
         let leases = row::leases(self.rows);
-        let mut transaction = checkout.begin().await?;
+        let mut transaction = checkout.begin().await.map_err(refuse_open_transaction::<DB>)?;
 
-        let mut shapes = BTreeMap::new();
-        let mut versions = Vec::new();
+        let mut advanced: Vec<Advanced<DB>> = Vec::new();
         for row in self.rows {
             self.current = row;
-            let table = row.quoted_table();
+            let same_table =
+                self.rows[..advanced.len()].iter().position(|other| other.address.table == row.address.table);
             let advance = Advance {
-                table: table.clone(),
-                known_shape: shapes.get(&table).copied(),
+                row: &row.address,
+                earlier: same_table.map(|place| &advanced[place].plan),
                 lease: row::leases(std::slice::from_ref(row)),
-                work_leases: (versions.len() + 1 == self.rows.len()).then(|| leases.clone()),
+                work_leases: (advanced.len() + 1 == self.rows.len()).then(|| leases.clone()),
                 wait: self.wait,
             };
-            let shape = DB::prepare_advance(&mut transaction, advance).await?;
-            shapes.insert(table, shape);
-            versions.push(row.advance(&mut transaction, shape, self.wait).await?);
+            let plan = DB::prepare_advance(&mut transaction, advance).await?;
+            advanced.push(row.advance(&mut transaction, plan).await?);
         }
 
-        DB::begin_work(&mut transaction, leases, shapes.into_values().collect()).await?;
-        Ok(Begun { transaction, versions })
+        let shows_writer = advanced.iter().any(|row| DB::shows_writer(&row.plan));
+        DB::begin_work(&mut transaction, leases, shows_writer).await?;
+        Ok(Begun { transaction, advanced })
     }
 
     /// Waits until the next try is due: not at all after a conflict, and for a pause after a try that has timed out on
@@ -112,6 +112,18 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
         self.wait = next_wait(self.wait, waited, left);
         Ok(())
     }
+}
+
+/// The advance's commit would also commit what somebody has left open on the pool's connection.
+fn refuse_open_transaction<DB: Database>(error: sqlx::Error) -> Error {
+    if !error.as_database_error().is_some_and(DB::is_open_transaction) {
+        return error.into();
+    }
+    Error::Invalid(
+        "a transaction is open on a connection of the pool, so the work has not run, and that transaction is rolled \
+         back; begin transactions with `pool.begin()`, and never with a BEGIN statement on the pool"
+            .to_owned(),
+    )
 }
 
 /// How long the next try may wait for the row. This grows without a limit, so that some try outlasts any queue for the

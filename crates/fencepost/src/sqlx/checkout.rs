@@ -40,6 +40,8 @@ pub(super) struct Checkout<DB: Database> {
     connection: Option<PoolConnection<DB>>,
     /// Whether the pool may have the connection back if the caller is dropped now.
     is_reusable: bool,
+    /// Whether `BEGIN` has failed, perhaps inside a transaction that `sqlx` does not know and so would never end.
+    has_unknown_transaction: bool,
     /// The statement that ends this connection's session.
     kill: Option<String>,
 }
@@ -47,7 +49,13 @@ pub(super) struct Checkout<DB: Database> {
 impl<DB: Database> Checkout<DB> {
     pub(super) async fn acquire(pool: &Pool<DB>) -> Result<Self, Error> {
         let connection = Some(pool.acquire().await?);
-        Ok(Self { pool: pool.clone(), connection, is_reusable: DB::SURVIVES_DROPS, kill: None })
+        Ok(Self {
+            pool: pool.clone(),
+            connection,
+            is_reusable: DB::SURVIVES_DROPS,
+            has_unknown_transaction: false,
+            kill: None,
+        })
     }
 
     pub(super) fn connection(&mut self) -> &mut DB::Connection {
@@ -58,17 +66,18 @@ impl<DB: Database> Checkout<DB> {
     pub(super) async fn begin(&mut self) -> Result<Transaction<'_, DB>, Error> {
         self.is_reusable = false;
         let begun = begin::<DB>(present(&mut self.connection)).await;
+        self.has_unknown_transaction = begun.is_err();
+        let mut transaction = begun?;
         self.is_reusable = DB::SURVIVES_DROPS;
 
         // Outside a transaction, a proxy can run each statement in another session.
-        let mut transaction = begun?;
         self.kill = DB::kill_statement(&mut transaction).await?;
         Ok(transaction)
     }
 
     /// Returns the connection to the pool.
     pub(super) fn release(mut self) {
-        self.is_reusable = true;
+        self.is_reusable = !self.has_unknown_transaction;
     }
 }
 
@@ -131,5 +140,5 @@ fn ping<DB: Database>(connection: &mut DB::Connection) -> BoxFuture<'_, Result<(
 
 /// The box hides the type of the future. With `sqlx` 0.9, the compiler could not prove otherwise that `fenced` is `Send`.
 fn begin<DB: Database>(connection: &mut DB::Connection) -> BoxFuture<'_, Result<Transaction<'_, DB>, Error>> {
-    Box::pin(connection.begin_with(DB::BEGIN))
+    Box::pin(connection.begin_with(DB::begin_statement()))
 }

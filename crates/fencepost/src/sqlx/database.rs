@@ -19,21 +19,25 @@ pub trait Database: Dialect {}
 impl<DB: Dialect> Database for DB {}
 
 pub trait Dialect: sqlx::Database {
-    const QUOTE: &'static str;
-    /// Begins a transaction that waits for a concurrent write to its rows, where a snapshot would make it fail.
-    const BEGIN: &'static str;
+    /// What [`prepare_advance`](Dialect::prepare_advance) has found out about a table, for the statements on its row.
+    type Plan: Send + Sync;
+
     /// Whether `sqlx` can go on using a connection after the future of a statement was dropped.
     const SURVIVES_DROPS: bool;
-    /// The clause of a query that keeps others from changing its rows.
-    const LOCKING: &'static str;
-    /// An expression that identifies the version of a row, for [`is_own`](Dialect::is_own).
-    const VERSION: &'static str;
     /// The setting with which the server ends the transaction of a paused client.
     const IDLE_TIMEOUT: &'static str;
     /// A query for the session's timeouts that end a wait for a row, in milliseconds. Null and 0 mean none.
     const READ_TIMEOUTS: &'static str;
     /// For each of those timeouts, a statement that fails with its error.
     const RAISE_TIMEOUTS: &'static [&'static str];
+
+    /// Begins a transaction that waits for a concurrent write to its rows, where a snapshot would make it fail.
+    fn begin_statement() -> &'static str;
+
+    /// Whether that statement has failed because a transaction was open already.
+    fn is_open_transaction(_: &dyn DatabaseError) -> bool {
+        false
+    }
 
     /// Runs a statement whose columns are all `BIGINT`.
     fn run<'a>(db: &'a mut Self::Connection, parts: Vec<Part<'a, Self>>) -> BoxFuture<'a, Result<Rows, Error>>;
@@ -52,19 +56,41 @@ pub trait Dialect: sqlx::Database {
     }
 
     /// States one row's lease for its advance, as `fencepost_advance` does, and describes the row's table.
-    fn prepare_advance(db: &mut Self::Connection, advance: Advance) -> BoxFuture<'_, Result<Shape, Error>>;
+    fn prepare_advance<'a>(
+        db: &'a mut Self::Connection,
+        advance: Advance<'a, Self>,
+    ) -> BoxFuture<'a, Result<Self::Plan, Error>>;
 
-    /// The start of a query with a time limit, if [`prepare_advance`](Dialect::prepare_advance) cannot limit the wait.
-    fn select_within(wait: Duration) -> Option<String>;
+    /// Updates the row, so that it gets the stated fence. Returns what [`read`](Dialect::read) would.
+    fn advance<'a>(
+        db: &'a mut Self::Connection,
+        row: &'a Address<Self>,
+        plan: &'a Self::Plan,
+    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>>;
 
-    /// Whether a statement has run into the time limit that `prepare_advance` or `select_within` has set.
+    /// Locks and returns at most two rows with this key. `leases` are those under which the work may have written it.
+    fn read<'a>(
+        db: &'a mut Self::Connection,
+        row: &'a Address<Self>,
+        plan: &'a Self::Plan,
+        leases: &'a Leases,
+    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>>;
+
+    /// A statement that updates the row without changing a value, so that the table's trigger checks and sets its fence.
+    fn touch<'a>(row: &'a Address<Self>, plan: &Self::Plan) -> Vec<Part<'a, Self>>;
+
+    /// Whether the advance has run into its time limit.
     fn is_end_of_wait(reply: &dyn DatabaseError) -> bool;
 
     /// Whether a statement has named a column or a procedure that does not exist.
     fn is_undefined(reply: &dyn DatabaseError) -> bool;
 
-    /// Commits the advance, begins the transaction of the work, and states its leases.
-    fn begin_work(db: &mut Self::Connection, leases: Leases, shapes: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>>;
+    /// Whether a query can read who wrote a row. A view or a column grant can hide it.
+    fn shows_writer(plan: &Self::Plan) -> bool;
+
+    /// Commits the advance, begins the transaction of the work, and states its leases. `shows_writer` says whether one
+    /// of the named tables does.
+    fn begin_work(db: &mut Self::Connection, leases: Leases, shows_writer: bool) -> BoxFuture<'_, Result<(), Error>>;
 
     /// Finds out whether the work's transaction is still open, and lifts any ban on committing it. It also states the
     /// leases again, since the work may have bypassed them.
@@ -73,19 +99,15 @@ pub trait Dialect: sqlx::Database {
     /// States the leases for ordinary writes, as `fencepost_add_fence` does.
     fn state_leases(db: &mut Self::Connection, leases: Leases) -> BoxFuture<'_, Result<(), Error>>;
 
-    /// An expression that is 1 if no other holder has written the row since it had `version`. `column` is quoted.
-    fn is_own(column: &str, version: i64, leases: &[(String, i64)]) -> Vec<Part<'static, Self>>;
-
     /// Whether the last statement has failed in a way that rolls its transaction back and leaves none open.
     fn has_rolled_back(db: &mut Self::Connection) -> BoxFuture<'_, Result<bool, Error>>;
 }
 
 /// What the advance of one row needs.
-pub struct Advance {
-    /// The quoted name.
-    pub table: String,
+pub struct Advance<'a, DB: Dialect> {
+    pub row: &'a Address<DB>,
     /// From an earlier row of the same table.
-    pub known_shape: Option<Shape>,
+    pub earlier: Option<&'a DB::Plan>,
     pub lease: Leases,
     /// Only the last row has them.
     pub work_leases: Option<Leases>,
@@ -93,13 +115,33 @@ pub struct Advance {
     pub wait: Duration,
 }
 
-/// What this user can do with a table.
-#[derive(Clone, Copy)]
-pub struct Shape {
-    /// Whether a query can read who wrote a row. A view or a column grant can hide it.
-    pub shows_writer: bool,
-    /// Whether `RETURNING` shows a row as the update leaves it.
-    pub returns_row: bool,
+/// Where a row is. The names have no quotes.
+pub struct Address<DB: sqlx::Database> {
+    /// `TABLE` or `SCHEMA.TABLE`.
+    pub table: String,
+    /// The column with the fence.
+    pub column: String,
+    pub key: Vec<(String, Value<DB>)>,
+}
+
+/// A row as a statement has found it.
+pub struct Seen {
+    pub fence: i64,
+    /// Changes with each write. `None` if the database or the table does not show it.
+    pub version: Option<i64>,
+    /// Whether the row shows that this holder has written it, in a way that the triggers have checked.
+    pub is_own: bool,
+}
+
+impl Seen {
+    /// Reads the columns in the order of the fields. A fence that is null counts as 0.
+    pub(super) fn all(rows: &Rows) -> Vec<Self> {
+        let seen = |row: &Vec<Option<i64>>| {
+            let column = |place: usize| row.get(place).copied().flatten();
+            Self { fence: column(0).unwrap_or(0), version: column(1), is_own: column(2) == Some(TRUE) }
+        };
+        rows.iter().map(seen).collect()
+    }
 }
 
 /// The transaction after the work.

@@ -19,11 +19,14 @@ pub enum Error {
     /// The transaction ended during the work, either because the work caught an error such as a deadlock, or because it
     /// committed or rolled back itself. Part of the work may be committed, so don't simply repeat it.
     Aborted,
-    /// A row is missing or incorrectly named, or its table is not strict. For a transaction lock, a name is not valid,
+    /// A row is missing or incorrectly named, its table is not strict, or a transaction was open. For a transaction lock, a name is not valid,
     /// or the lock would protect nothing in this transaction.
     Invalid(String),
-    /// Any other database error, such as a restart. If the connection failed during the commit, the outcome is unknown.
+    /// Any other database error, such as a restart. If a fenced transaction returns it, the work is not committed.
     Database(sqlx::Error),
+    /// The connection failed during the commit, so the work is either committed in full or not at all. Find out which
+    /// before you repeat it.
+    CommitUnknown(sqlx::Error),
     /// Another client held the lock until the wait timeout expired. The work has not begun.
     Busy(crate::Error),
 }
@@ -87,6 +90,11 @@ impl fmt::Display for Error {
             ),
             Error::Invalid(message) => f.write_str(message),
             Error::Database(error) => error.fmt(f),
+            Error::CommitUnknown(error) => write!(
+                f,
+                "the commit got no reply ({error}), so the work may or may not be committed; read the data before you \
+                 repeat it"
+            ),
         }
     }
 }
@@ -95,7 +103,7 @@ impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Error::Lease(error) => error.source(),
-            Error::Database(error) => error.source(),
+            Error::Database(error) | Error::CommitUnknown(error) => error.source(),
             _ => None,
         }
     }

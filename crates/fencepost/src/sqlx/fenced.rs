@@ -20,14 +20,16 @@ use super::{
     checkout::Checkout,
     database::State,
     error::is_disconnect,
-    row::{self, Version},
+    row::{self, Advanced},
 };
 
 /// Runs `work` in a transaction that commits only if no newer lock holder has reached any of its rows.
 ///
-/// This is how you protect SQL data with a lease from any store. Pass a [`Row`] for each row that the work reads and
-/// that a lock protects. `fenced` first records your fence in those rows, so that no older holder can change them any
-/// more, then runs the work, checks the rows again and commits. The [module](crate::sqlx) has an example.
+/// Use this if the lock must also cover other work. Otherwise [`run_fenced`](crate::lock::LockRequest::run_fenced) is
+/// simpler, since it also takes and releases the lock.
+///
+/// Pass a [`Row`] for each row that the work reads and that a lock protects. `fenced` first records your fence in those
+/// rows, so that no older holder can change them any more, then runs the work, checks the rows again and commits.
 ///
 /// The rows can have different leases, as in a transfer, and new rows get the lease of the first one. Recording the
 /// fence is an update, so your own triggers see one update of each named row before the work.
@@ -60,9 +62,9 @@ use super::{
 /// Returns the error of `work`, or an [`Error`]. If the work fails because its holder has been overtaken, you get
 /// [`Error::Stale`] at every isolation level.
 ///
-/// After an error, none of the work is committed, unless it ended the transaction itself or the connection failed
-/// during the commit. In those two cases the error is never `Stale`, except on MySQL if a deadlock follows the work's
-/// own commit.
+/// After an error, none of the work is committed, with two exceptions. If the connection failed during the commit, you
+/// get [`Error::CommitUnknown`]. And if the work ended the transaction itself, the error is never `Stale`, except on
+/// MySQL if a deadlock follows the work's own commit.
 ///
 /// # Cancel safety
 /// If you drop the future, the transaction rolls back unless its commit has already been sent, although the rows may
@@ -92,14 +94,14 @@ pub async fn fenced<DB: Database, T, E: From<Error>>(
 
     let outcome = run_work(begun, rows, work).await;
     checkout.release();
-    let (failure, versions) = match outcome {
+    let (failure, advanced) = match outcome {
         Outcome::Final(result) => return result,
-        Outcome::RolledBack(failure, versions) => (failure, versions),
+        Outcome::RolledBack(failure, advanced) => (failure, advanced),
     };
 
     // A late holder can fail in many ways: by a conflict with its snapshot, a constraint, or a row that is gone.
     let Ok(mut checkout) = Checkout::acquire(pool).await else { return Err(failure) };
-    let cause = find_cause(&mut checkout, rows, &versions).await;
+    let cause = find_cause(&mut checkout, rows, &advanced).await;
     checkout.release();
     match cause {
         Err(cause @ (Error::Stale(_) | Error::WrongLock(_) | Error::Invalid(_))) => Err(cause.into()),
@@ -108,19 +110,19 @@ pub async fn fenced<DB: Database, T, E: From<Error>>(
 }
 
 /// How the transaction of the work has ended.
-enum Outcome<T, E> {
+enum Outcome<DB: Database, T, E> {
     /// It is committed, or may be.
     Final(Result<T, E>),
     /// Nothing is committed, perhaps because the holder was late.
-    RolledBack(E, Vec<Version>),
+    RolledBack(E, Vec<Advanced<DB>>),
 }
 
 async fn run_work<DB: Database, T, E: From<Error>>(
     begun: Begun<'_, DB>,
     rows: &[Row<'_, DB>],
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
-) -> Outcome<T, E> {
-    let Begun { mut transaction, versions } = begun;
+) -> Outcome<DB, T, E> {
+    let Begun { mut transaction, advanced } = begun;
     let done = work(&mut transaction).await;
 
     let state = match done {
@@ -130,7 +132,7 @@ async fn run_work<DB: Database, T, E: From<Error>>(
     let may_have_committed = !matches!(state, Ok(State::Open | State::Failed));
     let done = match (done, state) {
         (Ok(done), Ok(State::Open)) => {
-            check_commit(&mut *transaction, rows, &versions).await.map(|()| done).map_err(E::from)
+            check_commit(&mut *transaction, rows, &advanced).await.map(|()| done).map_err(E::from)
         }
         (Ok(_), Ok(State::Failed | State::Ended)) => Err(Error::Aborted.into()),
         (Ok(_), Err(error)) => Err(error.into()),
@@ -141,35 +143,35 @@ async fn run_work<DB: Database, T, E: From<Error>>(
     match (done, ended) {
         (Ok(done), Ok(())) => Outcome::Final(Ok(done)),
         // The outcome is unknown, which no later check can change.
-        (Ok(_), Err(error)) if is_disconnect(&error) => Outcome::Final(Err(Error::from(error).into())),
-        (Ok(_), Err(error)) => Outcome::RolledBack(Error::from(error).into(), versions),
+        (Ok(_), Err(error)) if is_disconnect(&error) => Outcome::Final(Err(Error::CommitUnknown(error).into())),
+        (Ok(_), Err(error)) => Outcome::RolledBack(Error::from(error).into(), advanced),
         // `Stale` would tell the caller to repeat the work.
         (Err(failure), _) if may_have_committed => Outcome::Final(Err(failure)),
-        (Err(failure), _) => Outcome::RolledBack(failure, versions),
+        (Err(failure), _) => Outcome::RolledBack(failure, advanced),
     }
 }
 
 async fn check_commit<DB: Database>(
     db: &mut DB::Connection,
     rows: &[Row<'_, DB>],
-    versions: &[Version],
+    advanced: &[Advanced<DB>],
 ) -> Result<(), Error> {
-    recheck(db, rows, versions).await?;
+    recheck(db, rows, advanced).await?;
     rows.iter().try_for_each(Row::check)
 }
 
 async fn find_cause<DB: Database>(
     checkout: &mut Checkout<DB>,
     rows: &[Row<'_, DB>],
-    versions: &[Version],
+    advanced: &[Advanced<DB>],
 ) -> Result<(), Error> {
     let mut transaction = checkout.begin().await?;
     DB::state_leases(&mut transaction, row::leases(rows)).await?;
-    recheck(&mut *transaction, rows, versions).await?;
+    recheck(&mut *transaction, rows, advanced).await?;
     if row::leases(rows).len() > 1 {
         // Only a write shows that a table is too old for several leases.
-        for row in rows {
-            row.touch(&mut transaction).await?;
+        for (row, advanced) in rows.iter().zip(advanced) {
+            row.touch(&mut transaction, advanced).await?;
         }
     }
     Ok(transaction.rollback().await?)
@@ -178,10 +180,10 @@ async fn find_cause<DB: Database>(
 async fn recheck<DB: Database>(
     db: &mut DB::Connection,
     rows: &[Row<'_, DB>],
-    versions: &[Version],
+    advanced: &[Advanced<DB>],
 ) -> Result<(), Error> {
-    for (row, version) in rows.iter().zip(versions) {
-        row.recheck(db, *version, &rows[0]).await?;
+    for (row, advanced) in rows.iter().zip(advanced) {
+        row.recheck(db, advanced, &rows[0]).await?;
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! The statements of a fenced transaction on PostgreSQL.
+//! A fenced transaction on PostgreSQL, with the statements that all languages share (`fenced::postgres` in the patterns).
 //!
 //! # Design
 //!
@@ -6,44 +6,59 @@
 //! the advance leaves the leases in the session's setting `fencepost.work`. A pooler sees no end of a transaction in
 //! that request, and keeps the session. No trigger reads the setting, so it gives later transactions no fence.
 //! Rejected: the names as literals, which would give each call a text of its own.
-//!
-//! **A cursor keeps the work from committing.** The query of a cursor `WITH HOLD` runs during the commit, and ours
-//! fails. So the cursor exists only as long as the transaction, and closing it proves that the work has not ended that.
-//! <https://www.postgresql.org/docs/current/sql-declare.html>
 
-use std::{sync::LazyLock, time::Duration};
+#![allow(unreachable_pub)] // the types of the sealed trait must be `pub`
 
-use fencepost_patterns::fenced::setting::{self, Mode};
-use sqlx::{Error, PgConnection, error::DatabaseError, postgres::PgDatabaseError};
+use std::sync::LazyLock;
 
-use super::database::{Advance, Dialect, Leases, Part, Rows, Shape, State, TRUE, has_code, run, sql, value};
+use fencepost_patterns::fenced::{
+    postgres::{ALLOW_COMMIT, DECLARE, FORBID_COMMIT, IS_OUTSIDE, PREPARE},
+    setting::{self, Mode},
+};
+use sqlx::{Error, PgConnection, Postgres, Row, error::DatabaseError, postgres::PgDatabaseError};
+
+use super::database::{Address, Advance, Dialect, Leases, Part, Rows, Seen, State, has_code, run, sql};
 use crate::store::BoxFuture;
 
-static PREPARE_ADVANCE: LazyLock<String> = LazyLock::new(|| without_comments(include_str!("advance_prepare.sql")));
-/// The error of a commit quotes the name of the missing setting.
-const BEGIN_WORK: &str = "COMMIT; BEGIN; \
-    SELECT set_config('fencepost.fence', txid_current() || current_setting('fencepost.work'), true); \
-    DECLARE fencepost_no_commit CURSOR WITH HOLD FOR SELECT current_setting('leave the commit to `fenced`')";
-const END_WORK: &str = "CLOSE fencepost_no_commit; \
-    SELECT set_config('fencepost.fence', txid_current() || current_setting('fencepost.work'), true)";
+/// Stands for each value of the key in the statements that the server writes.
+const MARKER: &str = "/*key*/";
+/// The server quotes the name of this missing setting in its error.
+const WAS_OPEN: &str = "a transaction is open";
+
+static BEGIN: LazyLock<String> = LazyLock::new(|| {
+    let refusal = format!("SELECT pg_catalog.current_setting(CASE WHEN NOT is_outside THEN '{WAS_OPEN}' END)");
+    format!("BEGIN ISOLATION LEVEL READ COMMITTED; {refusal} FROM ({}) AS request", IS_OUTSIDE.text())
+});
+static PREPARE_ADVANCE: LazyLock<String> = LazyLock::new(|| PREPARE.text());
+static STATE_LEASES: LazyLock<String> = LazyLock::new(|| DECLARE.text());
+static STATE_KEPT_LEASES: LazyLock<String> =
+    LazyLock::new(|| STATE_LEASES.replace("$1", "pg_catalog.current_setting('fencepost.work')"));
+static BEGIN_WORK: LazyLock<String> =
+    LazyLock::new(|| format!("COMMIT; BEGIN; {}; {}", *STATE_KEPT_LEASES, FORBID_COMMIT.text()));
+static END_WORK: LazyLock<String> = LazyLock::new(|| format!("{}; {}", ALLOW_COMMIT.text(), *STATE_KEPT_LEASES));
 
 const IN_FAILED_TRANSACTION: &str = "25P02";
 const NO_SUCH_CURSOR: &str = "34000";
 const LOCK_NOT_AVAILABLE: &str = "55P03";
 const UNDEFINED_COLUMN: &str = "42703";
+const ACTIVE_TRANSACTION: &str = "25001";
 
-impl Dialect for sqlx::Postgres {
-    const QUOTE: &'static str = "\"";
-    const BEGIN: &'static str = "BEGIN ISOLATION LEVEL READ COMMITTED";
+/// The statements that `prepare.sql` has written for a row.
+pub struct Plan {
+    advance: String,
+    read: String,
+    touch: String,
+    shows_writer: bool,
+}
+
+impl Dialect for Postgres {
+    type Plan = Plan;
+
     const SURVIVES_DROPS: bool = true;
-    /// `FOR UPDATE` would also wait for a paused holder that has only referred to the row by a foreign key.
-    const LOCKING: &'static str = "FOR NO KEY UPDATE";
-    const VERSION: &'static str = "xmin::text::bigint";
     const IDLE_TIMEOUT: &'static str = "idle_in_transaction_session_timeout";
     const READ_TIMEOUTS: &'static str = "\
-        SELECT (date_part('epoch', current_setting('lock_timeout')::interval) * 1000)::bigint, \
-        (date_part('epoch', current_setting('statement_timeout')::interval) * 1000)::bigint, \
-        (date_part('epoch', current_setting('transaction_timeout', true)::interval) * 1000)::bigint";
+        SELECT (extract(epoch FROM pg_catalog.current_setting(name, true)::interval) OPERATOR(pg_catalog.*) 1000)::bigint \
+        FROM (VALUES ('lock_timeout'), ('statement_timeout'), ('transaction_timeout')) AS timeouts (name)";
     const RAISE_TIMEOUTS: &'static [&'static str] = &[
         "DO $$ BEGIN RAISE 'canceling statement due to lock timeout' USING ERRCODE = '55P03'; END $$",
         "DO $$ BEGIN RAISE 'canceling statement due to statement timeout' USING ERRCODE = '57014'; END $$",
@@ -52,30 +67,68 @@ impl Dialect for sqlx::Postgres {
 
     run!();
 
-    fn prepare_advance(db: &mut PgConnection, advance: Advance) -> BoxFuture<'_, Result<Shape, Error>> {
-        Box::pin(async move {
-            let mut values = [
-                value(setting::text(Mode::Advance, &advance.lease)),
-                value(advance.work_leases.map(|leases| setting::text(Mode::Write, &leases))),
-                value(advance.wait.as_millis().to_string()),
-                value(advance.table),
-            ]
-            .into_iter();
-            let mut parts = Vec::new();
-            for text in PREPARE_ADVANCE.split("{}") {
-                parts.push(sql(text));
-                parts.extend(values.next().map(Part::Owned));
-            }
+    fn begin_statement() -> &'static str {
+        &BEGIN
+    }
 
-            match Self::run(db, parts).await?.concat()[..] {
-                [writer, row, _] => Ok(Shape { shows_writer: writer == Some(TRUE), returns_row: row == Some(TRUE) }),
-                _ => Err(Error::RowNotFound),
-            }
+    /// `BEGIN` itself fails if the open transaction has failed, or has another isolation level.
+    fn is_open_transaction(reply: &dyn DatabaseError) -> bool {
+        reply.message().contains(WAS_OPEN)
+            || reply.code().is_some_and(|code| code == ACTIVE_TRANSACTION || code == IN_FAILED_TRANSACTION)
+    }
+
+    fn prepare_advance<'a>(db: &'a mut PgConnection, advance: Advance<'a, Self>) -> BoxFuture<'a, Result<Plan, Error>> {
+        Box::pin(async move {
+            let given = serde_json::json!({
+                "declaration": setting::text(Mode::Advance, &advance.lease),
+                "table": advance.row.table,
+                "column": advance.row.column,
+                "key": advance.row.key.iter().map(|(column, _)| column).collect::<Vec<_>>(),
+                "marker": MARKER,
+                "wait": advance.wait.as_millis().to_string(),
+                "work": advance.work_leases.map(|leases| setting::text(Mode::Write, &leases)),
+            });
+            let text: &'static str = &PREPARE_ADVANCE;
+            let plan = sqlx::query(text).bind(given.to_string()).fetch_one(db).await?;
+            Ok(Plan {
+                advance: plan.try_get("advance")?,
+                read: plan.try_get("read")?,
+                touch: plan.try_get("touch")?,
+                shows_writer: plan.try_get("shows_writer")?,
+            })
         })
     }
 
-    fn select_within(_: Duration) -> Option<String> {
-        None
+    fn advance<'a>(
+        db: &'a mut PgConnection,
+        row: &'a Address<Self>,
+        plan: &'a Plan,
+    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>> {
+        Box::pin(async move {
+            let mut found = Self::run(db, with_key(&plan.advance, row)).await?;
+            // The statement may have no RETURNING, and a trigger of the user can skip the update of a row that exists.
+            if found.is_empty() {
+                found = Self::run(db, with_key(&plan.read, row)).await?;
+            }
+            Ok(Seen::all(&found))
+        })
+    }
+
+    fn read<'a>(
+        db: &'a mut PgConnection,
+        row: &'a Address<Self>,
+        plan: &'a Plan,
+        _: &'a Leases,
+    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>> {
+        Box::pin(async move { Ok(Seen::all(&Self::run(db, with_key(&plan.read, row)).await?)) })
+    }
+
+    fn touch<'a>(row: &'a Address<Self>, plan: &Plan) -> Vec<Part<'a, Self>> {
+        with_key(&plan.touch, row)
+    }
+
+    fn shows_writer(plan: &Plan) -> bool {
+        plan.shows_writer
     }
 
     /// A trigger of the user can fail with the same code, but not from this routine.
@@ -88,13 +141,13 @@ impl Dialect for sqlx::Postgres {
         reply.code().is_some_and(|code| code == UNDEFINED_COLUMN)
     }
 
-    fn begin_work(db: &mut PgConnection, _: Leases, _: Vec<Shape>) -> BoxFuture<'_, Result<(), Error>> {
-        Self::run_text(db, BEGIN_WORK)
+    fn begin_work(db: &mut PgConnection, _: Leases, _: bool) -> BoxFuture<'_, Result<(), Error>> {
+        Self::run_text(db, &BEGIN_WORK)
     }
 
     fn end_work(db: &mut PgConnection, _: Leases) -> BoxFuture<'_, Result<State, Error>> {
         Box::pin(async {
-            match Self::run_text(db, END_WORK).await {
+            match Self::run_text(db, &END_WORK).await {
                 Err(error) if has_code(&error, IN_FAILED_TRANSACTION) => Ok(State::Failed),
                 Err(error) if has_code(&error, NO_SUCH_CURSOR) => Ok(State::Ended),
                 closed => closed.map(|()| State::Open),
@@ -104,23 +157,9 @@ impl Dialect for sqlx::Postgres {
 
     fn state_leases(db: &mut PgConnection, leases: Leases) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
-            let setting = Part::Owned(value(setting::text(Mode::Write, &leases)));
-            let start = sql("SELECT FROM set_config('fencepost.fence', txid_current() || ");
-            Self::run(db, vec![start, setting, sql(", true)")]).await.map(drop)
+            let text: &'static str = &STATE_LEASES;
+            sqlx::query(text).bind(setting::text(Mode::Write, &leases)).execute(db).await.map(drop)
         })
-    }
-
-    /// A transaction sees a row whose writer is in progress only if it is that writer. The triggers have checked that
-    /// write, unless the work has bypassed them. The row then keeps the fence of a newer holder.
-    fn is_own(column: &str, version: i64, leases: &[(String, i64)]) -> Vec<Part<'static, Self>> {
-        let fences: Vec<i64> = leases.iter().map(|(_, fence)| *fence).collect();
-        vec![
-            sql("CASE WHEN xmin::text::bigint = "),
-            Part::Owned(value(version)),
-            Part::Sql(format!(" THEN 1::bigint WHEN {column} = ANY (")),
-            Part::Owned(value(fences)),
-            sql(") AND txid_status(txid_current() - age(xmin)) = 'in progress' THEN 1 END"),
-        ]
     }
 
     /// A failed transaction stays open here.
@@ -129,8 +168,8 @@ impl Dialect for sqlx::Postgres {
     }
 }
 
-/// Makes one line of a script whose strings have no `--`.
-pub(super) fn without_comments(sql: &str) -> String {
-    let code = sql.lines().filter_map(|line| line.split("--").next()).map(str::trim);
-    code.filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
+/// Puts the values of the row's key in the place of the markers.
+fn with_key<'a>(statement: &str, row: &'a Address<Postgres>) -> Vec<Part<'a, Postgres>> {
+    let mut values = row.key.iter().map(|(_, value)| Part::Value(value));
+    statement.split(MARKER).flat_map(|text| std::iter::once(sql(text)).chain(values.next())).collect()
 }

@@ -2,9 +2,10 @@
 //!
 //! # Design
 //!
-//! **The server waits, but only for about two seconds in each request.** `sqlx` does not cancel the statement of a
-//! dropped future, so a longer wait would block the connection for its next user. Rejected: polling, which serves
-//! waiters in no order and leaves the lock idle between two polls.
+//! **The server waits, but a long wait takes several requests.** `sqlx` does not cancel the statement of a dropped
+//! future, which then blocks the connection for its next user. But each request joins the queue at its end, so equally
+//! short ones would starve behind waiters that stay. They therefore grow with the time that the call has waited.
+//! Rejected: polling, which serves waiters in no order and leaves the lock idle between two polls.
 //!
 //! **Each request is one simple query.** So it takes one round trip, needs no prepared statements of a pooler, and
 //! leaves no failed transaction behind if the caller drops the future. The text has only numbers of ours in it.
@@ -21,15 +22,18 @@ use fencepost_core::{
     clock::{BootClock, Clock},
     future::boxed,
 };
+use fencepost_patterns::fenced::postgres::{LOCK_ANSWER, LOCK_ARGUMENTS, LOCK_REFUSAL, LOCK_WAIT};
 use sqlx::{Executor, PgConnection, Postgres, QueryBuilder, Row};
 
-use super::{Error, postgres::without_comments};
+use super::Error;
 use crate::{LockName, Namespace, Wait, lock::MAX_NAMES};
 
-static REFUSAL: LazyLock<String> = LazyLock::new(|| without_comments(include_str!("lock_refusal.sql")));
+static REFUSAL: LazyLock<String> = LazyLock::new(|| LOCK_REFUSAL.text());
 static WAIT: LazyLock<String> =
-    LazyLock::new(|| without_comments(include_str!("lock_wait.sql")).replace("{refusal}", &REFUSAL));
-/// The most that a request asks for. It waits less unless the server's `deadlock_timeout` is very long.
+    LazyLock::new(|| format!("{}; {}; {}", LOCK_ARGUMENTS.text(), LOCK_WAIT.text(), LOCK_ANSWER.text()));
+/// A wait of at most this length is one request, and so keeps its place in the queue.
+const SHORT_WAIT: Duration = Duration::from_secs(10);
+/// The most that a request asks for.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
 /// Takes the locks in `names` inside your PostgreSQL transaction, and holds them until it ends.
@@ -65,8 +69,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 ///
 /// # Fairness
 ///
-/// Waiters queue in the server. A waiter goes to the back of the queue after `deadlock_timeout` plus one second, or
-/// after half of `statement_timeout`.
+/// Waiters queue in the server, and a `wait` of up to 10 seconds keeps its place. A longer one goes to the back of the
+/// queue after about two seconds, and then stays for as long as it has already waited, up to a minute each time. No
+/// turn lasts longer than half of `statement_timeout`.
 ///
 /// # Errors
 /// - [`Error::Busy`] means that `wait` has expired. The transaction has none of the new locks, keeps its settings, and
@@ -77,8 +82,8 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 ///   calls, or because its lock table is full.
 ///
 /// # Cancel safety
-/// This call is cancel safe. The connection stays busy until the request has ended, in about two seconds at most. The
-/// transaction may then have some of the locks.
+/// This call is cancel safe. The connection stays busy until its [turn in the queue](#fairness) has ended, and the
+/// transaction may then have some of the locks. So limit the call with `wait` rather than by dropping it.
 ///
 /// Your own `pool.begin()` is not cancel safe in `sqlx` 0.8: a drop can return the connection to the pool with its
 /// transaction open. Use 0.9.1 or later, or run the transaction in `tokio::spawn`.
@@ -109,17 +114,18 @@ pub async fn transaction_lock_in(
 
 async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
     let began = BootClock.now();
-    let mut query =
-        if locks.len() == 1 || wait == Wait::Forever { try_in_turn(&locks) } else { wait_query(&locks, wait) };
+    let tries_first = locks.len() == 1 || wait == Wait::Forever;
+    let mut query = if tries_first { try_in_turn(&locks) } else { wait_query(&locks, wait, Duration::ZERO) };
     loop {
         let rows = db.fetch_all(QueryBuilder::<Postgres>::new(query).sql()).await?;
         let answer: String = rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
-        let left = wait.left_after(BootClock.now().since(began));
+        let waited = BootClock.now().since(began);
+        let left = wait.left_after(waited);
         let Some(busy) = read_answer(&answer, &locks)? else { return Ok(()) };
         if left == Wait::Once {
             return Err(Contention { lock: Some(busy), ..Contention::default() }.into_error().into());
         }
-        query = wait_query(&locks, left);
+        query = wait_query(&locks, left, waited);
     }
 }
 
@@ -141,22 +147,30 @@ fn read_answer(answer: &str, locks: &BTreeMap<i64, LockName>) -> Result<Option<L
     Err(Error::Invalid(refusal.to_owned()))
 }
 
-/// Tries each key in turn, and returns what `lock_wait.sql` does. It keeps the earlier locks if a later one is busy.
+/// Tries each key in turn, and returns what `lock_answer.sql` does. It keeps the earlier locks if a later one is busy.
 fn try_in_turn(locks: &BTreeMap<i64, LockName>) -> String {
     let try_key = |key| format!("WHEN NOT pg_catalog.pg_try_advisory_xact_lock('{key}'::bigint) THEN '{key}' ");
     // Each length is another entry of `pg_stat_statements`. Repeated keys leave 11 lengths, and change no result.
     let tries: String = locks.keys().cycle().take(locks.len().next_power_of_two()).map(try_key).collect();
-    format!("SELECT coalesce({}, CASE {tries}ELSE 'taken' END)", *REFUSAL)
+    format!("SELECT CASE {} {tries}ELSE 'taken' END", *REFUSAL)
 }
 
-fn wait_query(locks: &BTreeMap<i64, LockName>, wait: Wait) -> String {
-    let longest = match wait {
+fn wait_query(locks: &BTreeMap<i64, LockName>, left: Wait, waited: Duration) -> String {
+    let longest = match left {
         Wait::Once => Duration::ZERO,
         Wait::AtMost(span) => span.min(LONGEST_WAIT),
         Wait::Forever => LONGEST_WAIT,
     };
+    let turn = if longest <= SHORT_WAIT { longest } else { waited.min(longest) };
     let keys: Vec<_> = locks.keys().map(i64::to_string).collect();
-    WAIT.replace("{keys}", &keys.join(",")).replace("{ms}", &longest.as_micros().div_ceil(1000).to_string())
+    // Even the first turn is long enough for the server to find a deadlock.
+    let limit = format!(
+        "least('{} ms', greatest('{} ms', \
+         pg_catalog.current_setting('deadlock_timeout')::interval OPERATOR(pg_catalog.+) '1 s'))::pg_catalog.text",
+        longest.as_micros().div_ceil(1000),
+        turn.as_micros().div_ceil(1000)
+    );
+    WAIT.replace("$1", &limit).replace("$2", &format!("'{{{}}}'", keys.join(",")))
 }
 
 /// The locks in the order in which all clients take them.

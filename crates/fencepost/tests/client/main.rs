@@ -38,6 +38,7 @@ mod settings;
 mod several;
 mod shards;
 mod stored_values;
+mod table_cases;
 mod table_faults;
 mod table_kinds;
 mod table_requests;

@@ -67,6 +67,16 @@ macro_rules! keeps_all_promises {
         assert_eq!(task.await.unwrap().unwrap(), 2);
         assert_eq!(number("SELECT balance FROM accounts WHERE id = 2").await, 110);
 
+        // The one call takes the locks too, and is `Send` as well.
+        let own = pool.clone();
+        let client = locks.clone();
+        let task = tokio::spawn(async move {
+            let rows = [1, 2].map(|id| Row::under(&format!("계좌/{id}"), "accounts").key("id", id));
+            let both = client.several(["계좌/1", "계좌/2"]);
+            both.run_fenced(&own, rows, async |db| Ok::<_, Error>(db.execute(transfer).await?.rows_affected())).await
+        });
+        assert_eq!(task.await.unwrap().unwrap(), 2);
+
         // A newer holder comes between the read and the commit.
         for (id, newer, older) in [
             (3, "UPDATE accounts SET balance = 0 WHERE id = 3", REFUND),
@@ -109,9 +119,18 @@ macro_rules! keeps_all_promises {
         });
         assert_matches!(outcome.await, Err(Error::Lease(_)));
 
+        // The one call drops work that hangs, once its lease has ended.
+        let outcome = slow.lock("ending").run_fenced(&pool, [Row::of("accounts").key("id", 6)], async |db| {
+            db.execute(REFUND).await?;
+            clock.advance(Duration::from_secs(3600));
+            std::future::pending::<Result<(), Error>>().await
+        });
+        assert_matches!(outcome.await, Err(Error::Lease(_)));
+
         for (rows, message) in [
             (vec![], "no row"),
             (vec![Row::new(&lease, "accounts")], "no key"),
+            (vec![Row::of("accounts").key("id", 5)], "names no lock"),
             (vec![account(&lease, 7)], "does not exist"),
             (vec![Row::new(&lease, "plain").key("id", 1)], "late write"),
         ] {

@@ -171,6 +171,32 @@ async fn no_wait_for_a_transaction_lock_hangs_or_breaks_its_connection() {
     assert!(first.unwrap_err().to_string().contains("deadlock"));
 }
 
+/// Each request joins the server's queue at its end, behind the waiters of other languages.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn w3_a_short_wait_keeps_its_place_and_a_long_one_stays_longer_each_time() {
+    let server = PostgresServer::start_with(&["shared_preload_libraries=pg_stat_statements", "deadlock_timeout=1ms"]);
+    let url = server.url("postgres");
+    let [mut holder, mut db] = [connect(&url).await, connect(&url).await];
+    let requests = "SELECT coalesce(sum(calls), 0)::text FROM pg_stat_statements WHERE query LIKE 'DO %'";
+    holder.execute("CREATE EXTENSION pg_stat_statements").await.unwrap();
+    holder.execute("BEGIN").await.unwrap();
+    transaction_lock(&mut holder, ["a"], Wait::Once).await.unwrap();
+
+    db.execute("BEGIN").await.unwrap();
+    assert_matches!(transaction_lock(&mut db, ["a", "b"], Duration::from_millis(1500)).await, Err(Error::Busy(_)));
+    assert_eq!(text(&mut holder, requests).await, "1");
+
+    let release = async {
+        while text(&mut holder, requests).await.parse::<u32>().unwrap() < 3 {
+            tokio::time::sleep(SHORT).await;
+        }
+        holder.execute("COMMIT").await.unwrap();
+    };
+    tokio::join!(transaction_lock(&mut db, ["a"], Wait::Forever), release).0.unwrap();
+    assert_eq!(text(&mut db, "SELECT (current_setting('fencepost.wait')::interval >= '2 s')::text").await, "true");
+}
+
 #[tokio::test]
 #[ignore = "needs PostgreSQL, PgBouncer"]
 async fn transaction_locks_lose_no_update_behind_pgbouncer() {

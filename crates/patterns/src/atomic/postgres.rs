@@ -95,7 +95,8 @@ impl Amounts {
             "UPDATE {table} SET {number} = {number} - $2::bigint
              FROM (SELECT count(*), count(*) FILTER (WHERE {number} >= $2::bigint) FROM {table} WHERE {key} = $1)
                  AS fencepost_rows (fencepost_all, fencepost_enough)
-             WHERE {key} = $1 AND {number} >= $2::bigint AND fencepost_enough = 1 AND pg_typeof({read}) = 'bigint'::regtype
+             WHERE {key} = $1 AND {number} >= $2::bigint AND fencepost_enough = 1
+                 AND pg_catalog.pg_typeof({read}) OPERATOR(pg_catalog.=) 'bigint'::regtype
              RETURNING {read}, fencepost_all > 1"
         );
         let look = format!("SELECT {read} FROM {table} WHERE {key} = $1");
@@ -287,12 +288,12 @@ impl Versioned {
         // The server refuses the subquery if the key names several rows.
         let only = format!("{key} = $1 AND (SELECT true FROM {table} WHERE {key} = $1)");
         // Plain SQL has no `RAISE`. A cast that fails shows the cure, where an overflow would say only "out of range".
-        let width = format!("pg_typeof((SELECT {version} FROM {table} LIMIT 0))::text");
+        let width = format!("pg_catalog.pg_typeof((SELECT {version} FROM {table} LIMIT 0))::text");
         let first = format!(
             "CASE WHEN {width} IN ('integer', 'smallint')
              THEN ('the version of a new row does not fit ' || {width}
                    || '; make its column a bigint, or insert the row yourself')::bigint
-             ELSE extract(epoch FROM clock_timestamp()) * 1000000 END"
+             ELSE extract(epoch FROM clock_timestamp()) OPERATOR(pg_catalog.*) 1000000 END"
         );
 
         Self {

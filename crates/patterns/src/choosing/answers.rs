@@ -76,7 +76,7 @@ async fn settle(pool: &sqlx::PgPool) -> Result<(), Error> {
         language: "sql",
         text: "\
 -- Takes the same lock for the name $1. Run it after BEGIN, and read only afterwards.
-SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || '\\x00'::bytea || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint);",
+SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || decode('00', 'hex') || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint);",
     }],
     still: &[
         "It does not exclude a lease with the same name, such as one taken by `fencepost run`, so all writers must \

@@ -114,7 +114,7 @@ CREATE INDEX IF NOT EXISTS {index} ON {table} ({key}) WHERE done_at IS NULL;
              ),
              taken AS (
                  UPDATE {table} AS tickets
-                 SET claimed_by = $1, claimed_until = clock_timestamp() + $2 * interval '1 second', claims = claims + 1
+                 SET claimed_by = $1, claimed_until = clock_timestamp() + $2::float * interval '1 second', claims = claims + 1
                  FROM picked WHERE tickets.{key} = picked.{key} AND NOT EXISTS (TABLE ambiguous)
                  RETURNING tickets.{key}, tickets.claims
              )

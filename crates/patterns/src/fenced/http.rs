@@ -9,6 +9,10 @@
 // **Requests that wait for one resource are tasks in a queue,** and only the first one asks for the record that
 // processes share. Rejected: a blocking thread for each, since some hundred requests for one resource would delay the
 // requests for all others.
+//
+// **A path with escapes has two records:** that of the decoded path, which all its spellings share, and that of the
+// spelling itself, in which 0.1.9 has stored its fences. Rejected: renaming the old records, since they don't say
+// whether they belong to a path or to a name from `resource`.
 
 use std::{
     fmt, io,
@@ -22,12 +26,13 @@ use std::{
 
 use fencepost_core::{
     backoff::Backoff,
-    clock::{self, BootClock, Clock},
+    clock::{self, BootClock, Clock, Moment},
     fence::{Fence, clock::doubt},
     name::LockName,
     per_lock::PerLock,
 };
 use http::{Method, Request, Response, StatusCode, request::Parts};
+use percent_encoding::percent_decode_str;
 use tokio::{sync::OwnedMutexGuard, task::JoinError};
 use tower_layer::Layer;
 use tower_service::Service;
@@ -92,8 +97,11 @@ pub struct FencingLayer {
     directory: Arc<Path>,
     /// The requests of each resource in this process wait here, first come first served.
     queues: Arc<PerLock<tokio::sync::Mutex<()>>>,
-    resource: Arc<dyn Fn(&Parts) -> String + Send + Sync>,
+    records_of: Arc<RecordsOf>,
 }
+
+/// Names the records that a request must pass, in the order in which it locks them.
+type RecordsOf = dyn Fn(&Parts) -> Vec<String> + Send + Sync;
 
 /// Exclusive access to a resource: its locked record, and the head of its queue. The record is dropped first.
 struct Admitted {
@@ -111,17 +119,16 @@ pub struct Fencing<S> {
 impl FencingLayer {
     /// Creates a layer that stores its fences in `directory`, which is created if necessary.
     ///
-    /// By default, a resource is the whole path exactly as the client spelled it, so `/a@b` and `/a%40b` have separate
-    /// fences. If your clients can differ in that, decode the path in [`resource`](Self::resource). Put the layer on
-    /// the outermost router, since a nested one sees the path without its prefix.
+    /// By default, a resource is the whole decoded path, so `/a@b` and `/a%40b` share a fence. If several paths lead to
+    /// the same data, name it in [`resource`](Self::resource). Put the layer on the outermost router, since a nested
+    /// one sees the path without its prefix.
     ///
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
         let directory = directory.into();
         std::fs::create_dir_all(&directory)?;
-        let resource = Arc::new(|request: &Parts| request.uri.path().to_owned());
-        Ok(Self { directory: directory.into(), queues: Arc::default(), resource })
+        Ok(Self { directory: directory.into(), queues: Arc::default(), records_of: Arc::new(records_of_path) })
     }
 
     /// Sets the function that decides which resource a request belongs to.
@@ -129,12 +136,12 @@ impl FencingLayer {
     /// It must return the same name for all requests that touch the same data. A name can have up to 200 bytes, where
     /// each byte other than a letter, a digit, `-` or `_` counts as three.
     pub fn resource(mut self, of: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
-        self.resource = Arc::new(of);
+        self.records_of = Arc::new(move |request| vec![of(request)]);
         self
     }
 
     /// Locks the resource and advances it to the request's fence. Returns `None` for a request that needs no fence.
-    async fn admit(&self, request: &Parts) -> Result<Option<Admitted>, Denied> {
+    async fn admit(&self, request: &Parts) -> Result<Option<Vec<Admitted>>, Denied> {
         let mut tokens = request.headers.get_all(FENCING_TOKEN).into_iter();
         let fence = match (tokens.next(), tokens.next()) {
             (None, _) if [Method::GET, Method::HEAD, Method::OPTIONS].contains(&request.method) => return Ok(None),
@@ -146,9 +153,17 @@ impl FencingLayer {
             (Some(_), Some(_)) => return Err(Denied::Malformed),
         };
 
-        let name = file_lock::file_name(&(self.resource)(request)).map_err(|_| Denied::Unnamed)?;
-        let queue = self.queues.get(&LockName::new(&name).map_err(|_| Denied::Unnamed)?);
         let until = BootClock.now().after(STEP_WITHIN);
+        let mut admitted = Vec::new();
+        for record in (self.records_of)(request) {
+            admitted.push(self.admit_to(&record, fence, until).await?);
+        }
+        Ok(Some(admitted))
+    }
+
+    async fn admit_to(&self, record: &str, fence: Fence, until: Moment) -> Result<Admitted, Denied> {
+        let name = file_lock::file_name(record).map_err(|_| Denied::Unnamed)?;
+        let queue = self.queues.get(&LockName::new(&name).map_err(|_| Denied::Unnamed)?);
         let turn = tokio::select! {
             biased;
             turn = queue.lock_owned() => turn,
@@ -164,7 +179,7 @@ impl FencingLayer {
             })
             .await
             {
-                Ok(Ok(Some(record))) => return Ok(Some(Admitted { _record: record, _turn: turn })),
+                Ok(Ok(Some(record))) => return Ok(Admitted { _record: record, _turn: turn }),
                 // Another process has locked the record.
                 Ok(Ok(None)) if BootClock.now() < until => clock::sleep(&BootClock, pauses.pause()).await,
                 Ok(Ok(None)) => return Err(Denied::Broken(file_lock::timed_out().into())),
@@ -174,6 +189,19 @@ impl FencingLayer {
             }
         }
     }
+}
+
+/// Returns the decoded path, followed by the request's own spelling if that differs.
+///
+/// An escaped `/` or `%` stays escaped. Decoding twice therefore changes nothing, so no request's second record is
+/// another's first, and two requests cannot wait for each other.
+fn records_of_path(request: &Parts) -> Vec<String> {
+    let spelled = request.uri.path();
+    let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().replace('%', "%25").replace('/', "%2F");
+    let decoded = spelled.split('/').map(decode).collect::<Vec<_>>().join("/");
+    let mut records = vec![decoded, spelled.to_owned()];
+    records.dedup();
+    records
 }
 
 /// Locks the record and advances it to this fence, or returns `None` if it is locked. Blocks until the disk has synced.

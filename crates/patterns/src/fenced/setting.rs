@@ -1,7 +1,7 @@
 //! The text by which a transaction shows its leases to the triggers of strict tables.
 //!
-//! `fencepost::sqlx` and the Python package set it themselves, since a database with older strict tables lacks the routines
-//! `fencepost_advance` and `fencepost_add_fence`. Those routines build the same text.
+//! The clients set it themselves, since the routines `fencepost_advance` and `fencepost_add_fence` may be in a schema that
+//! the connection does not search, or missing beside older strict tables. Those routines build the same text.
 
 /// What the transaction does to its rows.
 #[derive(Clone, Copy, Debug)]

@@ -55,17 +55,16 @@ impl Rates {
         let table = quoted_table(table);
         // The cost counts from the stored time, which is kept between now and the end of a burst.
         // The clock is read after the wait for the row, so requests count in the order in which they got it.
-        let start =
-            "least(greatest(rates.due, clock_timestamp()), clock_timestamp() + $3::bigint * interval '1 microsecond')";
+        let start = format!("least(greatest(rates.due, clock_timestamp()), clock_timestamp() + $3::bigint{MICROS})");
         let count_request = format!(
-            "INSERT INTO {table} AS rates (key, due) VALUES ($1, clock_timestamp() + $2::bigint * interval '1 microsecond')
-             ON CONFLICT (key) DO UPDATE SET due = {start} + $2::bigint * interval '1 microsecond'
-             WHERE {start} + ($2::bigint - $3::bigint) * interval '1 microsecond' <= clock_timestamp()
+            "INSERT INTO {table} AS rates (key, due) VALUES ($1, clock_timestamp() + $2::bigint{MICROS})
+             ON CONFLICT (key) DO UPDATE SET due = {start} + $2::bigint{MICROS}
+             WHERE {start} + ($2::bigint - $3::bigint){MICROS} <= clock_timestamp()
              RETURNING {BACKLOG}"
         );
 
         // The stored time is further ahead than the burst if the clock was set back, or the burst was reduced.
-        let latest = "clock_timestamp() + $2::bigint * interval '1 microsecond'";
+        let latest = format!("clock_timestamp() + $2::bigint{MICROS}");
         let read_backlog = format!(
             "WITH set_back AS (UPDATE {table} SET due = {latest} WHERE key = $1 AND due > {latest})
              SELECT {BACKLOG} FROM {table} AS rates WHERE key = $1"
@@ -155,9 +154,9 @@ pub(crate) fn cleanup(table: &str, condition: &str) -> String {
              pages bigint;
          BEGIN
              IF {condition} THEN
-                 pages := pg_relation_size({name}) / current_setting('block_size')::bigint;
+                 pages := pg_catalog.pg_relation_size({name}) / pg_catalog.current_setting('block_size')::bigint;
                  DELETE FROM {table} WHERE key = ANY (ARRAY(
-                     SELECT key FROM {table} TABLESAMPLE SYSTEM (400.0 / greatest(pages, 4))
+                     SELECT key FROM {table} TABLESAMPLE SYSTEM (400.0 / greatest(pages, 4)::numeric)
                      WHERE due < clock_timestamp() LIMIT 1000 FOR UPDATE SKIP LOCKED
                  ));
                  SET LOCAL synchronous_commit = off;
@@ -170,4 +169,7 @@ pub(crate) fn cleanup(table: &str, condition: &str) -> String {
     format!("DO {}", literal(&block))
 }
 
-const BACKLOG: &str = "(extract(epoch FROM rates.due - clock_timestamp()) * 1000000)::bigint";
+/// Turns the `bigint` before it into an interval. The cast gives `*` the exact types of the server's own operator, so that
+/// another role cannot replace it with one that fits better.
+const MICROS: &str = "::float * interval '1 microsecond'";
+const BACKLOG: &str = "(extract(epoch FROM rates.due - clock_timestamp()) OPERATOR(pg_catalog.*) 1000000)::bigint";

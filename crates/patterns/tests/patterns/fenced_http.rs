@@ -111,6 +111,32 @@ fn f1_a_service_behind_the_layer_refuses_what_is_late_and_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn f1_all_spellings_of_a_path_share_a_fence() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = serve(directory.path(), Document::default()).await;
+    let status = async |path: &str, token: &str| ask(&address, "PUT", path, &[token], "").await.0;
+
+    for (newer, older) in [("/a@b", "/a%40b"), ("/%31", "/1"), ("/%c3%a9", "/%C3%A9"), ("/c%2fd", "/c%2Fd")] {
+        assert_eq!((status(newer, "2").await, status(older, "1").await), (200, 412), "{older}");
+    }
+    for other in ["/c/d", "/a%2540b"] {
+        assert_eq!(status(other, "1").await, 200, "{other}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_fence_that_was_stored_for_a_spelling_still_counts() {
+    let directory = tempfile::tempdir().unwrap();
+    let digits = format!("{:020}", 5);
+    let record = format!("{digits} {:08x}\n", crc32fast::hash(digits.as_bytes()));
+    std::fs::write(directory.path().join("%2Fa%2540b.fence"), record).unwrap();
+
+    let address = serve(directory.path(), Document::default()).await;
+    let (status, seen, _) = ask(&address, "PUT", "/a%40b", &["4"], "").await;
+    assert_eq!((status, seen.as_str()), (412, "5"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_layer_says_what_is_wrong_with_a_token() {
     let directory = tempfile::tempdir().unwrap();
     let address = serve(directory.path(), Document::default()).await;

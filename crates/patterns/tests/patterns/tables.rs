@@ -6,7 +6,7 @@ use fencepost_patterns::{
     atomic::postgres::{Amounts, PgResult, Versioned},
     claims::{Worker, postgres::Tickets},
     rate::{Rate, postgres::Rates},
-    requests::Requests,
+    requests::{Begun, Requests},
     update::{CompareAndSet, Edit, Update},
 };
 use fencepost_servers::ClientLog;
@@ -147,4 +147,40 @@ async fn a_null_or_numeric_amount_names_the_cure() {
         assert_eq!(database.value(BALANCES), before);
     }
     fails_with(amounts.prepare(&client).await, "use the SQL");
+}
+
+/// Any role that may create objects in `public` can add a function or an operator that fits better than the server's.
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn no_pattern_calls_an_overload_in_the_search_path() {
+    let (database, mut client) = wallets().await;
+    let tickets = Tickets::of("wallets", "id");
+    let requests = Requests::of("requests");
+    let rates = Rates::of("rates");
+    database.sql(&(tickets.script() + &requests.script() + &rates.script()));
+    let overload = |name: &str, takes: &str| {
+        format!("CREATE FUNCTION {name}({takes}) RETURNS int LANGUAGE plpgsql AS 'BEGIN RAISE ''an overload''; END';")
+    };
+    for (operator, left, right) in [
+        ("*", "bigint", "interval"),
+        ("*", "interval", "interval"),
+        ("*", "numeric", "integer"),
+        ("=", "regtype", "regtype"),
+    ] {
+        let create = format!("CREATE OPERATOR {operator} (LEFTARG = {left}, RIGHTARG = {right}, FUNCTION = planted)");
+        database.sql(&(overload("planted", &format!("{left}, {right}")) + &create));
+    }
+    database.sql(&(overload("pg_typeof", "bigint") + &overload("sha256", "text")));
+
+    for _allowed_and_denied in 0..2 {
+        _ = rates.ask(&client, "bob", Rate::new(1, MINUTE, 1).unwrap(), 1).await.unwrap();
+    }
+    assert_eq!(tickets.take::<_, i32>(&client, &Worker::new().unwrap(), 5, MINUTE).await.unwrap().len(), 3);
+    _ = Amounts::of("wallets", "id", "balance").take(&client, &1, 1).await.unwrap();
+    let versioned = Versioned::of("rates", "key", "due", "version");
+    database.sql("ALTER TABLE rates ADD version bigint");
+    _ = versioned.update(&client, &"ann".to_owned(), |_| Edit::Write(std::time::UNIX_EPOCH)).await.unwrap();
+    let transaction = client.transaction().await.unwrap();
+    let Begun::Ours(ours) = requests.begin(&transaction, "bob", Some(b"payload")).await.unwrap() else { panic!() };
+    requests.keep(&transaction, ours, b"result", MINUTE).await.unwrap().unwrap();
 }

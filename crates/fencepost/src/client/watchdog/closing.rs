@@ -10,13 +10,13 @@ use fencepost_core::{
 use super::{ByOwner, Inner, LastRequest, LeaseState, Schedule, Watchdog, Worker};
 
 impl Watchdog {
-    /// Releases the leases of `caller`, or all leases without one. Stops leaders and scheduled runs, whose work may
-    /// never end by itself.
+    /// Releases the leases of `caller`, or all leases without one. Stops leaders, whose work may never end by itself,
+    /// and jobs whose run has not started.
     pub(crate) fn begin_close(&self, caller: Option<Worker>) {
         let mut schedule = self.0.schedule.lock();
         let is_own = |state: &LeaseState| caller.is_none_or(|caller| state.belongs_to(caller));
         for ByOwner(state) in schedule.leases.clone() {
-            if is_own(&state) || state.claim.holding.is_standby() {
+            if is_own(&state) || state.is_open_ended() {
                 self.0.stop(&mut schedule, state.claim.owner());
             }
         }

@@ -7,7 +7,7 @@ use std::{
     hash::{Hash, Hasher},
     sync::{
         Arc,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
     thread::{self, ThreadId},
     time::Duration,
@@ -34,6 +34,8 @@ pub(crate) struct LeaseState {
     worker: Mutex<Worker>,
     /// How many futures of the program await its loss, as every `run` does.
     watched_by: AtomicU32,
+    /// Whether a scheduled run has started under the lease.
+    has_run: AtomicBool,
 }
 
 #[derive(Debug, Default)]
@@ -72,7 +74,8 @@ pub(crate) enum Dropped {
 impl LeaseState {
     pub(super) fn of(claim: Arc<Claim>, machine: LeaseMachine) -> Arc<Self> {
         let worker = Mutex::new(Worker::current());
-        Arc::new(Self { claim, machine: Mutex::new(machine), health: Mutex::default(), worker, watched_by: 0.into() })
+        let machine = Mutex::new(machine);
+        Arc::new(Self { claim, machine, health: Mutex::default(), worker, watched_by: 0.into(), has_run: false.into() })
     }
 
     pub(crate) fn assign(&self, worker: Worker) {
@@ -91,6 +94,16 @@ impl LeaseState {
     pub(crate) fn note_watching(&self) -> Presence<impl FnOnce()> {
         self.watched_by.fetch_add(1, Relaxed);
         Presence::until(|| _ = self.watched_by.fetch_sub(1, Relaxed))
+    }
+
+    pub(crate) fn note_scheduled_run(&self) {
+        self.has_run.store(true, Relaxed);
+    }
+
+    /// Whether the holder goes on until it is told to stop, as a leader does. A job also stands by for its lock, but its
+    /// run ends by itself.
+    pub(super) fn is_open_ended(&self) -> bool {
+        self.claim.holding.is_standby() && !self.has_run.load(Relaxed)
     }
 
     /// Whether only `caller` works under the lease. A future that awaits the loss belongs to other work, even within the

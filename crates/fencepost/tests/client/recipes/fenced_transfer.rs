@@ -1,5 +1,5 @@
 use std::time::Duration;
-use fencepost::{Correctness, Locks, sqlx::{Error, Row, fenced}};
+use fencepost::{Correctness, Locks, sqlx::{Error, Row}};
 
 async fn transfer(
     locks: &Locks<Correctness>,
@@ -9,9 +9,9 @@ async fn transfer(
     amount: i64,
 ) -> Result<bool, Error> {
     let name = |id| format!("accounts/{id}");
-    let both = locks.several([name(from), name(to)]).wait(Duration::from_secs(5)).await?;
-    let rows = [from, to].map(|id| Row::among(&both, &name(id), "accounts").key("id", id));
-    fenced(pool, &rows, async |db| {
+    let rows = [from, to].map(|id| Row::under(&name(id), "accounts").key("id", id));
+    let both = locks.several([name(from), name(to)]).wait(Duration::from_secs(5));
+    both.run_fenced(pool, rows, async |db| {
         let read = sqlx::query_scalar("SELECT balance FROM accounts WHERE id = $1");
         let balance: i64 = read.bind(from).fetch_one(&mut *db).await?;
         if amount <= 0 || balance < amount {

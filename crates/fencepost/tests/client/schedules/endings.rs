@@ -2,7 +2,9 @@
 
 use std::{fmt, future::pending, time::Duration};
 
-use fencepost::{Correctness, ErrorKind, LockName, Locks, clock::sleep, scheduler::SkipReason};
+use fencepost::{
+    Correctness, ErrorKind, LockName, Locks, clock::sleep, jobs::RETURNED_AFTER_STOP, scheduler::SkipReason,
+};
 use fencepost_servers::ClientLog;
 use tokio::sync::oneshot;
 
@@ -88,6 +90,72 @@ async fn a_run_keeps_its_lock_and_may_finish_within_the_stop_timeout() {
 }
 
 #[tokio::test]
+async fn a_stop_lets_a_run_finish_unless_another_attempt_would_repeat_it() {
+    for (attempts, stops_after, outcome) in [(1, 1, "succeeded"), (2, 3560, "failed"), (2, 3580, "succeeded")] {
+        let (locks, clock) = open(&format!("ending-finish-{stops_after}")).await;
+        let job = hourly(&locks).attempts(attempts).ttl(10 * HOUR).succeed_after_stop();
+        let (stop, stopped) = oneshot::channel();
+        let host = job.run_until(stopped, async |_, _| {
+            sleep(&clock, 2 * HOUR).await;
+            Ok::<_, &str>(())
+        });
+        let deployment = async {
+            for step in [HOUR, stops_after * SECOND] {
+                settle().await;
+                clock.advance(step);
+            }
+            stop.send("TERM").unwrap();
+            settle().await;
+            clock.advance(2 * HOUR);
+        };
+
+        assert_eq!(tokio::join!(host, deployment).0.unwrap(), Ok("TERM"));
+        assert_eq!(outcomes(&locks).await, [outcome], "{attempts} attempts, stopped after {stops_after} s");
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_says_which_run_it_waits_for_and_a_return_after_the_stop_is_no_success() {
+    let log = ClientLog::begin();
+    let (locks, clock) = open("ending-half").await;
+    let job = hourly(&locks);
+    let (stop, stopped) = oneshot::channel();
+    let host = job.run_until(stopped, async |_, _| {
+        sleep(&clock, 15 * SECOND).await;
+        Ok::<_, &str>(())
+    });
+    let deployment = async {
+        settle().await;
+        clock.advance(HOUR);
+        settle().await;
+        stop.send("TERM").unwrap();
+        pass(&clock, 20 * SECOND).await;
+    };
+
+    assert_eq!(tokio::join!(host, deployment).0.unwrap(), Ok("TERM"));
+    assert_eq!(locks.jobs().get("report").await.unwrap().runs[0].reason.as_deref(), Some(RETURNED_AFTER_STOP));
+    assert_eq!(log.text().matches("the shutdown is waiting for a run").count(), 1);
+}
+
+#[tokio::test]
+async fn closing_the_client_gives_a_run_time_to_finish_and_to_record_its_end() {
+    let (locks, clock) = open("ending-close").await;
+    let other = crate::open_on("schedules-ending-close", &clock).await;
+    let job = hourly(&locks);
+    let run = job.run(async |_, _| {
+        sleep(&clock, 5 * SECOND).await;
+        Ok::<_, fencepost::Error>(())
+    });
+    let deployment = async {
+        settle().await;
+        tokio::join!(locks.close(), pass(&clock, 20 * SECOND));
+    };
+
+    assert_eq!(tokio::join!(run, deployment).0.unwrap().into_result().unwrap(), Some(()));
+    assert_eq!(outcomes(&other).await, ["succeeded"]);
+}
+
+#[tokio::test]
 async fn a_run_that_loses_its_caller_lease_or_client_is_dropped_and_uses_up_its_attempt() {
     for (loses, outcome) in [("caller", "failed"), ("lease", "lease_lost"), ("client", "lease_lost")] {
         let (locks, clock) = open(&format!("ending-{loses}")).await;
@@ -107,6 +175,9 @@ async fn a_run_that_loses_its_caller_lease_or_client_is_dropped_and_uses_up_its_
             "caller" => caller.abort(),
             "lease" => drop(other.store().force(&LockName::new("report").unwrap(), None).await.unwrap()),
             _ => drop(tokio::spawn(async move { locks.close().await })),
+        }
+        if loses == "client" {
+            pass(&clock, 10 * SECOND).await; // the time that `close` gives a run
         }
         pass(&clock, 3 * SECOND).await; // the holder looks for a second who has broken its lock
 

@@ -205,6 +205,7 @@ async fn a_deployment_uses_up_no_attempt_and_repeats_no_job_that_has_only_one() 
     for (attempts, expected) in [(1, vec![]), (2, vec![(60, 2)]), (9, vec![(60, 4)])] {
         let (locks, clock) = open(&format!("timer-deployment-{attempts}")).await;
         let job = hourly(&locks).attempts(attempts);
+        let job = if attempts == 1 { job.stop_timeout(Duration::ZERO) } else { job };
         for is_first in [true, false, false] {
             let (stop, stopped) = oneshot::channel::<()>();
             let job = job.clone();

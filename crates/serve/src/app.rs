@@ -10,14 +10,13 @@ use fencepost::{
     clock::{self, Moment},
     observe::DetachedLosses,
 };
-use fencepost_core::files::Files;
 use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
 
 use crate::{
-    auth::Tokens, cancellable::Cancellable, config::Config, leaderships::Leaderships, parent::ParentLeases,
-    problem::Problem, rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams,
-    usage::Usage, watcher::Watcher,
+    cancellable::Cancellable, config::Config, leaderships::Leaderships, parent::ParentLeases, problem::Problem,
+    renewables::Renewables, rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams,
+    token_file::TokenFile, usage::Usage, watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.
@@ -30,9 +29,10 @@ pub(crate) struct App {
     pub(crate) locks: Locks<Efficiency>,
     pub(crate) config: Config,
     pub(crate) stopping: Stopping,
-    pub(crate) tokens: Option<Files<Tokens>>,
+    pub(crate) tokens: Option<TokenFile>,
     pub(crate) session_leases: SessionLeases,
     pub(crate) parent_leases: ParentLeases,
+    pub(crate) renewables: Renewables,
     pub(crate) streams: Streams,
     pub(crate) cancellable: Cancellable,
     pub(crate) usage: Usage,
@@ -47,12 +47,7 @@ pub(crate) struct App {
 }
 
 impl App {
-    pub(crate) fn new(
-        locks: Locks<Efficiency>,
-        config: Config,
-        stopping: Stopping,
-        tokens: Option<Files<Tokens>>,
-    ) -> Self {
+    pub(crate) fn new(locks: Locks<Efficiency>, config: Config, stopping: Stopping, tokens: Option<TokenFile>) -> Self {
         Self {
             losses: locks.detached_losses(),
             locks,
@@ -61,6 +56,7 @@ impl App {
             tokens,
             session_leases: SessionLeases::default(),
             parent_leases: ParentLeases::default(),
+            renewables: Renewables::default(),
             streams: Streams::default(),
             cancellable: Cancellable::default(),
             usage: Usage::default(),
@@ -137,8 +133,8 @@ impl App {
             running.push(async move {
                 // After a failure, the cleaner goes on while the client of the store closes.
                 let _ = match lease.term {
-                    Some(term) => self.resign(&lease.name, &owner, term).await,
-                    None => self.release(&lease.name, &owner).await,
+                    Some(term) => self.resign(lease.holding.name(), &owner, term).await,
+                    None => self.release_holding(&lease.holding).await,
                 };
             });
         }

@@ -8,7 +8,7 @@
 use std::{collections::HashMap, io, path::Path};
 
 use axum::extract::FromRequestParts;
-use fencepost_core::files::{Files, read_text};
+use fencepost_core::files::read_text;
 use http::{HeaderMap, HeaderName, header, request::Parts};
 use sha2::{Digest, Sha256};
 
@@ -24,7 +24,7 @@ pub(crate) struct Access {
     pub(crate) token: Option<String>,
     pub(crate) read_only: bool,
     /// The client may use only names that begin with this text.
-    prefix: String,
+    pub(crate) prefix: String,
 }
 
 impl Access {
@@ -43,7 +43,7 @@ impl Access {
 
 /// The access of each token, by the token's digest.
 #[derive(Debug)]
-pub(crate) struct Tokens(HashMap<[u8; 32], Access>);
+pub(crate) struct Tokens(HashMap<TokenDigest, Access>);
 
 impl Tokens {
     /// Reads a file with lines of the form `NAME TOKEN read|write [PREFIX]`.
@@ -55,27 +55,31 @@ impl Tokens {
         let lines = (1..).zip(text.lines().map(str::trim));
         for (number, line) in lines.filter(|(_, line)| !line.is_empty() && !line.starts_with('#')) {
             let (token, access) = entry(line).map_err(|message| wrong(format!("line {number}: {message}")))?;
-            if tokens.insert(digest(token), access).is_some() {
+            if tokens.insert(TokenDigest::of(token), access).is_some() {
                 return Err(wrong(format!("line {number}: an earlier line has the same token")));
             }
         }
         Ok(Self(tokens))
     }
 
-    /// Reads the file, and again when it changes. It may become empty later, which revokes all tokens.
-    pub(crate) fn follow(path: &Path) -> io::Result<Files<Self>> {
-        let from = path.to_owned();
-        let tokens = Files::read(vec![path.to_owned()], move || Self::read(&from))?;
-        if tokens.last().0.is_empty() {
-            return Err(io::Error::new(
-                io::ErrorKind::InvalidInput,
-                format!("{}: the file has no token", path.display()),
-            ));
-        }
-        Ok(tokens)
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
     }
 
-    pub(crate) fn access(&self, headers: &HeaderMap) -> Result<Access, Problem> {
+    pub(crate) fn access(&self, token: &TokenDigest) -> Option<&Access> {
+        self.0.get(token)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct TokenDigest([u8; 32]);
+
+impl TokenDigest {
+    fn of(token: &str) -> Self {
+        Self(Sha256::digest(token).into())
+    }
+
+    pub(crate) fn of_request(headers: &HeaderMap) -> Result<Self, Problem> {
         let authorization = header_text(headers, header::AUTHORIZATION.as_str());
         let token = authorization
             .and_then(|authorization| authorization.split_once(' '))
@@ -83,8 +87,7 @@ impl Tokens {
         let Some((_, token)) = token else {
             return Err(Problem::new(UNAUTHORIZED, "send the header `Authorization: Bearer TOKEN`"));
         };
-        let access = self.0.get(&digest(token.trim())).cloned();
-        access.ok_or_else(|| Problem::new(UNAUTHORIZED, "the service does not know this token"))
+        Ok(Self::of(token.trim()))
     }
 }
 
@@ -113,10 +116,6 @@ fn entry(line: &str) -> Result<(&str, Access), &'static str> {
         return Err("the token has less than 16 characters; make one with `openssl rand -hex 20`");
     }
     Ok((token, Access { token: Some(name.to_owned()), read_only, prefix: rest.to_owned() }))
-}
-
-fn digest(token: &str) -> [u8; 32] {
-    Sha256::digest(token).into()
 }
 
 pub(crate) fn header_text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {

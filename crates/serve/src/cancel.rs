@@ -20,7 +20,7 @@ use utoipa::ToSchema;
 use crate::{
     app::App,
     input::Body,
-    problem::{CANCELLED, NOT_FOUND, Problem},
+    problem::{NOT_FOUND, Problem},
 };
 
 /// The header in which a client names its request.
@@ -65,6 +65,6 @@ pub(crate) async fn unless_cancelled(State(app): State<Arc<App>>, request: Reque
     tokio::select! {
         biased;
         response = next.run(request) => response,
-        () = cancelled => Problem::new(CANCELLED, "the wait is cancelled, and you hold no lock").into_response(),
+        () = cancelled => Problem::cancelled().into_response(),
     }
 }

@@ -11,8 +11,9 @@ use std::{
 };
 
 use axum::{
+    Router,
     extract::{Request, State},
-    middleware::Next,
+    middleware::{self, Next},
     response::{IntoResponse, Response},
 };
 use fencepost_core::capabilities::FreedOnDeath;
@@ -34,10 +35,15 @@ const WARN_EVERY: Duration = Duration::from_secs(60);
 const SERVED_OPERATIONS: [&str; 10] =
     ["", "/renew", "/check", "/release", "/resign", "/keep", "/leave", "/finish", "/break", "/leader"];
 /// The other paths that it serves. A failed probe would restart the service, and end its locks.
-const SERVED_PATHS: [&str; 4] = ["/v1/cancel", "/healthz", "/readyz", "/metrics"];
+const SERVED_PATHS: [&str; 7] =
+    ["/v1/leases/renew", "/v1/leases/release", "/v1/cancel", "/healthz", "/readyz", "/metrics", "/v1/private/metrics"];
 
-/// Answers on a connection beyond the limit.
-pub(crate) async fn on_spare_connection(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+/// The router for the connections beyond the limit.
+pub(crate) fn when_full(app: &Arc<App>, router: Router) -> Router {
+    router.layer(middleware::from_fn_with_state(app.clone(), on_spare_connection))
+}
+
+async fn on_spare_connection(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
     let is_served = match NamedPath::of(&request) {
         Some(path) => SERVED_OPERATIONS.contains(&path.operation),
         None => SERVED_PATHS.contains(&request.uri().path()),
@@ -57,8 +63,12 @@ pub(crate) async fn on_spare_connection(State(app): State<Arc<App>>, request: Re
 impl App {
     /// Fails if the service cannot hold another lease.
     pub(crate) fn has_room(&self) -> Result<(), Problem> {
+        self.has_room_for(1)
+    }
+
+    pub(crate) fn has_room_for(&self, leases: usize) -> Result<(), Problem> {
         let most = self.max_leases();
-        if self.session_leases.count() < most {
+        if self.session_leases.count() + leases <= most {
             return Ok(());
         }
         let detail = format!("the limit is {most} leases; release some, or start another service");

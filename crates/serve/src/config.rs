@@ -8,6 +8,8 @@ use std::{
     time::Duration,
 };
 
+use fencepost::SkippingClock;
+
 /// The default port.
 pub(crate) const DEFAULT_PORT: u16 = 7171;
 
@@ -37,6 +39,16 @@ pub struct Config {
     /// Whether the service lists the locks every few seconds while nobody watches, so that it can show earlier changes.
     /// It never does so on a large store.
     pub remembers_changes: bool,
+    /// Set by `fencepost serve --private`.
+    #[doc(hidden)]
+    pub private: Option<Private>,
+}
+
+/// The settings of a service whose only client is its parent process.
+#[derive(Clone, Debug)]
+pub struct Private {
+    /// The clock of a store in memory, which the parent's tests may move.
+    pub test_clock: Option<SkippingClock>,
 }
 
 impl Default for Config {
@@ -52,6 +64,7 @@ impl Default for Config {
             hosts: Vec::new(),
             namespace: None,
             remembers_changes: true,
+            private: None,
         }
     }
 }

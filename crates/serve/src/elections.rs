@@ -4,7 +4,7 @@ pub(crate) mod detached;
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State, response::IntoResponse};
+use axum::{Extension, Json, extract::State, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, LockName, Wait, clock,
     election::{Campaign, Leader},
@@ -22,7 +22,9 @@ use crate::{
     input::{Name, Named, Params, Span, Taking},
     leaderships::Tenure,
     problem::{NO_LEADER, Problem, UNAVAILABLE},
+    token_file::{HandlesRevocation, Revocation},
     view,
+    watcher::SeenElection,
 };
 
 /// How long a request for the leader waits for the store. A load balancer gives up soon.
@@ -79,6 +81,7 @@ pub(crate) struct Election {
     ))]
 pub(crate) async fn lead(
     Caller { app, name, access, peer }: Caller,
+    revocation: Revocation,
     Params(candidate): Params<Candidate>,
 ) -> Result<impl IntoResponse, Problem> {
     let request = candidate.request(name, &peer, access)?;
@@ -90,16 +93,29 @@ pub(crate) async fn lead(
     let (first, limit) = hold::first_try(&app, &name, wait, once.attempt()).await?;
     peer.vanishes_within(ttl / 2);
 
-    Ok(events::stream(move |client| async move {
+    let revocation = revocation.for_name(&name);
+    let stream = events::stream(move |client| async move {
         let leadership = match first {
             Attempt::Acquired(leadership) => Some(leadership),
-            Attempt::Busy(busy) => hold::wait(&app, &name, ttl, &busy, &client, queued.wait(limit).attempt()).await,
+            Attempt::Busy(busy) => {
+                hold::wait(&app, &name, ttl, &busy, &client, revocation.clone(), queued.wait(limit).attempt()).await
+            }
         };
         let Some(leadership) = leadership else { return };
         let lease = leadership.lease();
         app.leaderships.note_win(&name, *lease.owner(), Tenure::While(lease.watcher()), &**app.locks.clock());
-        hold::keep(&app, leadership.into(), ttl, &client).await;
-    }))
+        hold::keep(&app, leadership.into(), ttl, &client, revocation).await;
+    });
+    Ok((Extension(HandlesRevocation), stream))
+}
+
+/// List the elections that have had a leader in the last ten minutes
+///
+/// The service finds them when it lists the locks, as it does the changes of `/v1/events`. So it can miss a short term.
+#[utoipa::path(get, path = "/v1/elections", tag = "elections",
+    responses((status = 200, description = "The elections, sorted by name", body = Vec<SeenElection>), Problem))]
+pub(crate) async fn list_elections(State(app): State<Arc<App>>, access: Access) -> Json<Vec<SeenElection>> {
+    Json(app.watcher.elections(&**app.locks.clock(), &access).await)
 }
 
 /// Show who leads an election

@@ -1,4 +1,5 @@
-//! Checks each request before its handler runs: its host, its origin, and its token or else its user.
+//! Checks each request before its handler runs: its host, its origin, and its token or else its user. It also ends a
+//! request whose token is revoked while it is open.
 //!
 //! # Design
 //!
@@ -9,11 +10,13 @@
 use std::{net::IpAddr, sync::Arc};
 
 use axum::{
+    body::{Body, HttpBody},
     extract::{Request, State},
     middleware::Next,
     response::{IntoResponse, Response},
 };
 use fencepost_core::secret::masked;
+use futures_util::StreamExt;
 use http::{HeaderValue, Method, header, uri::Authority};
 
 use crate::{
@@ -22,6 +25,7 @@ use crate::{
     config::Listen,
     connection::Peer,
     problem::{FORBIDDEN, Problem},
+    token_file::{HandlesRevocation, Revocation},
 };
 
 /// Pages that need no token, since they show no names of locks.
@@ -32,9 +36,12 @@ pub(crate) async fn guard(State(app): State<Arc<App>>, mut request: Request, nex
     let method = request.method().clone();
     let path = request.uri().path().to_owned();
     let response = match access(&app, &request) {
-        Ok(access) => {
+        Ok((access, revocation)) => {
             request.extensions_mut().insert(access);
-            next.run(request).await
+            match revocation {
+                Some(revocation) => Box::pin(run_until_revoked(revocation, request, next)).await,
+                None => next.run(request).await,
+            }
         }
         Err(problem) => problem.into_response(),
     };
@@ -42,7 +49,23 @@ pub(crate) async fn guard(State(app): State<Arc<App>>, mut request: Request, nex
     response
 }
 
-fn access(app: &App, request: &Request) -> Result<Access, Problem> {
+/// A revocation drops the work on a request, as a cancellation does, and cuts off a response that is a stream.
+async fn run_until_revoked(revocation: Revocation, mut request: Request, next: Next) -> Response {
+    request.extensions_mut().insert(revocation.clone());
+    let response = tokio::select! {
+        biased;
+        response = next.run(request) => response,
+        problem = revocation.clone().revoked() => return problem.into_response(),
+    };
+
+    let is_stream = response.body().size_hint().exact().is_none();
+    if !is_stream || response.extensions().get::<HandlesRevocation>().is_some() {
+        return response;
+    }
+    response.map(|body| Body::from_stream(body.into_data_stream().take_until(revocation.revoked())))
+}
+
+fn access(app: &App, request: &Request) -> Result<(Access, Option<Revocation>), Problem> {
     // No web page reaches a Unix socket.
     if let Listen::Tcp(_) = app.config.listen {
         let host = check_host(&app.config.hosts, request)?;
@@ -53,13 +76,14 @@ fn access(app: &App, request: &Request) -> Result<Access, Problem> {
         check_user(request)?;
     }
     let Some(tokens) = app.tokens.as_ref().filter(|_| !is_open(path)) else {
-        return Ok(Access::default());
+        return Ok((Access::default(), None));
     };
-    let access = tokens.last().access(request.headers())?;
-    if access.read_only && ![Method::GET, Method::HEAD].contains(request.method()) {
+    let writes = ![Method::GET, Method::HEAD].contains(request.method());
+    let (access, revocation) = tokens.admit(request.headers(), writes)?;
+    if access.read_only && writes {
         return Err(Problem::new(FORBIDDEN, "this token is only for reading"));
     }
-    Ok(access)
+    Ok((access, Some(revocation)))
 }
 
 /// Whether a page needs no token.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use axum::response::IntoResponse;
+use axum::{Extension, response::IntoResponse};
 use fencepost::{
     Attempt, Efficiency, Error, Fence, LockName, Wait,
     any::{AnyLease, AnyWatcher, Options},
@@ -23,6 +23,7 @@ use crate::{
     input::{self, Named, Params, Taking},
     labels,
     problem::{self, Problem},
+    token_file::{HandlesRevocation, Revocation},
     view::{Party, millis},
 };
 
@@ -105,6 +106,7 @@ pub(crate) struct Lost {
     ))]
 pub(crate) async fn hold(
     Caller { app, name, access, peer }: Caller,
+    revocation: Revocation,
     Params(taking): Params<Taking>,
 ) -> Result<impl IntoResponse, Problem> {
     let request = Request::new(name, &taking, &peer, access)?;
@@ -112,18 +114,21 @@ pub(crate) async fn hold(
     let (first, limit) = first_try(&app, &request.name, wait_for, request.of(&app, Wait::Once).attempt()).await?;
     peer.vanishes_within(request.ttl / 2);
 
-    Ok(events::stream(move |client| async move {
+    let revocation = revocation.for_name(&request.name);
+    let stream = events::stream(move |client| async move {
         let lease = match first {
             Attempt::Acquired(lease) => Some(lease),
             Attempt::Busy(busy) => {
-                wait(&app, &request.name, request.ttl, &busy, &client, request.of(&app, limit).attempt()).await
+                let acquire = request.of(&app, limit).attempt();
+                wait(&app, &request.name, request.ttl, &busy, &client, revocation.clone(), acquire).await
             }
         };
 
         if let Some(lease) = lease {
-            keep(&app, lease.into(), request.ttl, &client).await;
+            keep(&app, lease.into(), request.ttl, &client, revocation).await;
         }
-    }))
+    });
+    Ok((Extension(HandlesRevocation), stream))
 }
 
 /// A lock that a client asks for.
@@ -199,6 +204,7 @@ pub(crate) async fn wait<L>(
     ttl: Duration,
     busy: &Contention,
     client: &EventSender,
+    revocation: Revocation,
     acquire: impl Future<Output = Result<Attempt<L>, Error>>,
 ) -> Option<L> {
     let holder = busy.holder.as_ref().map(Party::holding);
@@ -212,6 +218,7 @@ pub(crate) async fn wait<L>(
 
     let attempt = tokio::select! {
         attempt = app.stopping.unless_begun(acquire) => attempt,
+        problem = revocation.revoked() => Err(problem),
         never = heartbeats => never,
     };
     match attempt {
@@ -231,8 +238,8 @@ fn heartbeat_interval(ttl: Duration) -> Duration {
 
 /// Holds the lease until it is lost or the service stops, and sends its events to the client. If the client closes the
 /// connection, this future is dropped.
-pub(crate) async fn keep(app: &App, mut lease: AnyLease, ttl: Duration, client: &EventSender) {
-    send_events(app, &lease, ttl, client).await;
+pub(crate) async fn keep(app: &App, mut lease: AnyLease, ttl: Duration, client: &EventSender, revocation: Revocation) {
+    send_events(app, &lease, ttl, client, revocation).await;
     // Release only after the client has got `lost`.
     if let Err(error) = lease.release().await {
         tracing::debug!(%error, "the lock is released in the background");
@@ -244,7 +251,7 @@ pub(crate) async fn keep(app: &App, mut lease: AnyLease, ttl: Duration, client: 
 /// The library renews the lease, so this function only watches how much of it is left. `warn` sends `losing` when that
 /// falls to `warn_at`, and `held` again once it exceeds `recovered_at`. When the service begins to stop, `stop`
 /// replaces `warn` with `warn_of_stop`, and completes at the end of the grace. `heartbeats` runs beside them all along.
-async fn send_events(app: &App, lease: &AnyWatcher, ttl: Duration, client: &EventSender) {
+async fn send_events(app: &App, lease: &AnyWatcher, ttl: Duration, client: &EventSender, revocation: Revocation) {
     let (name, owner, fence) = lease.grants().next().expect("a lease has a lock");
     let clock = &**app.locks.clock();
     // The store may have granted a shorter TTL.
@@ -336,6 +343,7 @@ async fn send_events(app: &App, lease: &AnyWatcher, ttl: Duration, client: &Even
         (_, reason) = lease.lost() => (lease.explain(&reason), false),
         () = released => ("somebody released it by its owner token".to_owned(), true),
         () = stop => ("the service has stopped".to_owned(), false),
+        _ = revocation.revoked() => return dismiss(app, lease, &held.name, silence_limit, client).await,
         never = heartbeats => never,
     };
     client.send("lost", &Lost { name: held.name.clone(), reason }).await;
@@ -345,6 +353,18 @@ async fn send_events(app: &App, lease: &AnyWatcher, ttl: Duration, client: &Even
     let entry = if was_released { app.locks.breaks().wait_for(owner).await } else { lease.broken_by().await };
     if let Some(entry) = entry {
         client.send("broken", &BreakRecord::from(entry)).await;
+    }
+}
+
+/// Sends `lost` to a client whose token was revoked, and nothing after it. The lease lasts until that client closes the
+/// connection, or for `silence_limit`, after which it stops working even if the event never reaches it.
+async fn dismiss(app: &App, lease: &AnyWatcher, name: &str, silence_limit: Duration, client: &EventSender) {
+    let clock = &**app.locks.clock();
+    client.send("lost", &Lost { name: name.to_owned(), reason: "its token was revoked".to_owned() }).await;
+    tokio::select! {
+        () = clock::sleep(clock, silence_limit) => {}
+        _ = lease.lost() => {}
+        () = app.stopping.over(clock) => {}
     }
 }
 

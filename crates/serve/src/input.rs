@@ -32,7 +32,12 @@ use crate::{
 };
 
 /// The longest body, in bytes: the longest result of `once`, and room for the other fields.
-const MAX_BODY: usize = MAX_CELL_BYTES + 4096;
+pub(crate) const MAX_BODY: usize = MAX_CELL_BYTES + 4096;
+/// The same for a batch, which has room for a thousand of the longest names, even if JSON escapes them.
+pub(crate) const MAX_BATCH_BODY: usize = 2 * 1024 * 1024;
+/// The clients for Node and Java add this to the URL when they ask for a lease. A service that is too old for them
+/// refuses it like any other parameter, before it grants anything, so the check needs no request of its own.
+const PROTOCOL: &str = "protocol=2";
 /// A body must arrive within this time.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 
@@ -67,6 +72,10 @@ pub(crate) struct Params<T>(pub(crate) T);
 /// The JSON in the body. An empty body is an object without fields.
 #[derive(Debug)]
 pub(crate) struct Body<T>(pub(crate) T);
+
+/// Like [`Body`], for a request that can name a thousand locks.
+#[derive(Debug)]
+pub(crate) struct Batch<T>(pub(crate) T);
 
 /// A time span such as `1m30s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -176,7 +185,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Params<T> {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
         let uri = request.uri().clone();
-        if !read_body(request).await?.is_empty() {
+        if !read_body(request, MAX_BODY).await?.is_empty() {
             return Err(Problem::field(
                 "",
                 "this request has no body: write its parameters into the URL, as in `?ttl=30s`",
@@ -192,42 +201,55 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = Problem;
 
     async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
-        if let Some((parameter, _)) =
-            form_urlencoded::parse(request.uri().query().unwrap_or_default().as_bytes()).next()
-        {
-            return Err(Problem::field(
-                parameter,
-                "this request has no parameters in the URL: write them as JSON into the body",
-            ));
-        }
-
-        let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
-        let is_json = kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"));
-        let body = read_body(request).await?;
-        if !body.is_empty() && !is_json {
-            return Err(Problem::new(problem::NOT_JSON, "send JSON with the header `Content-Type: application/json`"));
-        }
-
-        let text: &[u8] =
-            if body.is_empty() { b"{}" } else { body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&body) };
-        // A list of values in the order of the fields would pass for an object.
-        if text.trim_ascii_start().first() != Some(&b'{') {
-            return Err(Problem::field("", "the body must be a JSON object"));
-        }
-        let mut json = serde_json::Deserializer::from_slice(text);
-        let value = serde_path_to_error::deserialize(&mut json).map_err(refused)?;
-        json.end().map_err(|error| Problem::field("", error.to_string()))?;
-        Ok(Self(value))
+        parse_json(&read_json(request, MAX_BODY).await?).map(Self)
     }
 }
 
-async fn read_body(mut request: Request) -> Result<Bytes, Problem> {
-    DefaultBodyLimit::max(MAX_BODY).apply(&mut request);
+impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Batch<T> {
+    type Rejection = Problem;
+
+    async fn from_request(request: Request, _: &S) -> Result<Self, Problem> {
+        parse_json(&read_json(request, MAX_BATCH_BODY).await?).map(Self)
+    }
+}
+
+async fn read_json(request: Request, limit: usize) -> Result<Bytes, Problem> {
+    let query = request.uri().query().filter(|query| *query != PROTOCOL).unwrap_or_default();
+    if let Some((parameter, _)) = form_urlencoded::parse(query.as_bytes()).next() {
+        return Err(Problem::field(
+            parameter,
+            "this request has no parameters in the URL: write them as JSON into the body",
+        ));
+    }
+
+    let kind = request.headers().get(header::CONTENT_TYPE).and_then(|kind| kind.to_str().ok()).unwrap_or_default();
+    let is_json = kind.split(';').next().is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"));
+    let body = read_body(request, limit).await?;
+    if !body.is_empty() && !is_json {
+        return Err(Problem::new(problem::NOT_JSON, "send JSON with the header `Content-Type: application/json`"));
+    }
+    Ok(body)
+}
+
+fn parse_json<T: DeserializeOwned>(body: &[u8]) -> Result<T, Problem> {
+    let text: &[u8] = if body.is_empty() { b"{}" } else { body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body) };
+    // A list of values in the order of the fields would pass for an object.
+    if text.trim_ascii_start().first() != Some(&b'{') {
+        return Err(Problem::field("", "the body must be a JSON object"));
+    }
+    let mut json = serde_json::Deserializer::from_slice(text);
+    let value = serde_path_to_error::deserialize(&mut json).map_err(refused)?;
+    json.end().map_err(|error| Problem::field("", error.to_string()))?;
+    Ok(value)
+}
+
+async fn read_body(mut request: Request, limit: usize) -> Result<Bytes, Problem> {
+    DefaultBodyLimit::max(limit).apply(&mut request);
     // A timer of Tokio's would wake the runtime, and so cost every request two more system calls.
     match clock::within(&BootClock, BODY_WITHIN, Bytes::from_request(request, &())).await {
         Some(Ok(body)) => Ok(body),
         Some(Err(refused)) if refused.status() == StatusCode::PAYLOAD_TOO_LARGE => {
-            let detail = format!("the body is longer than the limit of {} KiB", MAX_BODY / 1024);
+            let detail = format!("the body is longer than the limit of {} KiB", limit / 1024);
             Err(Problem::new(problem::TOO_LARGE, detail))
         }
         Some(Err(_)) | None => Err(Problem::new(problem::SLOW, "the body did not arrive whole within 10 s")),

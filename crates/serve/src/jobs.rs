@@ -2,6 +2,7 @@
 
 pub(crate) mod metrics;
 pub(crate) mod ticks;
+mod timer;
 
 use std::sync::Arc;
 
@@ -48,6 +49,14 @@ pub(crate) struct Job {
     /// The same with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
     #[serde(skip_serializing_if = "Option::is_none")]
     masked_pause_inherited_from: Option<String>,
+    /// Whether a running `fencepost cron` has it in its crontab, as a line without `--name`.
+    unnamed_in_crontab: bool,
+    /// The job that has taken its place, because its crontab line was edited.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    replaced_by: Option<String>,
+    /// The same with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    masked_replaced_by: Option<String>,
     /// Its last 20 runs and all older ones that are running, the newest first.
     runs: Vec<Run>,
     /// The last run that succeeded, however long ago.
@@ -135,6 +144,9 @@ impl Job {
             }),
             pause_inherited_from: health.pause.and_then(|pause| pause.inherited_from.clone()),
             masked_pause_inherited_from: health.pause.and_then(|pause| if_masked(pause.inherited_from.as_ref()?)),
+            unnamed_in_crontab: job.is_in_a_crontab(now),
+            replaced_by: job.successor().map(str::to_owned),
+            masked_replaced_by: job.successor().and_then(if_masked),
             masked_name: if_masked(&job.name),
             name: job.name,
             period_ms: job.period_ms,

@@ -14,7 +14,7 @@
 //! **A private service finishes a failed release in the background**, because its only client has given the lease up.
 //! Rejected: the same for a shared service, whose clients may go on working and renewing after a failed release.
 
-mod renewal;
+pub(crate) mod renewal;
 
 use std::{sync::Arc, time::Duration};
 
@@ -39,10 +39,11 @@ use crate::{
     input::{self, Body, Name, Named, Taking},
     labels,
     problem::{self, Problem},
+    renewables::Renewable,
     view::millis,
 };
 
-const NOT_HELD: &str = "the lock is free, or another client holds it";
+pub(crate) const NOT_HELD: &str = "the lock is free, or another client holds it";
 
 /// A lease that is held: for a lock, or for work that is done once.
 #[derive(Debug, Serialize, ToSchema)]
@@ -64,6 +65,9 @@ pub(crate) struct Granted {
     pub(crate) remaining_ms: u64,
     /// Whether the store frees the lock as soon as this service dies, even before `remaining_ms` is over.
     ends_with_service: bool,
+    /// In the grant of a request with `max_hold`: how much of that time is left.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_hold_ms: Option<u64>,
 }
 
 /// Identifies a lease.
@@ -149,47 +153,58 @@ pub(crate) async fn release(
 impl App {
     /// Leaves a lease to its client, who renews it from now on.
     pub(crate) async fn hand_over(&self, lease: Lease<Efficiency, AnyMode>, ttl: Duration) -> Result<Granted, Problem> {
-        let name = lease.name().clone();
-        let owner = *lease.owner();
+        let claim = lease.claim().clone();
         let fence = lease.issued_fence();
         let slots = lease.slots().to_vec();
-        if let Some(limit) = lease.hold_until() {
-            self.losses.note_limit(&owner, limit);
+        let hold_until = lease.hold_until();
+        if let Some(limit) = hold_until {
+            self.losses.note_limit(claim.owner(), limit);
         }
         let remaining = if self.locks.capabilities().any_client_renews() {
-            lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl)
+            let remaining = lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl);
+            let renewable = Renewable { claim: claim.clone(), hold_until: hold_until.unwrap_or(Moment::END) };
+            self.renewables.insert(renewable, self.now());
+            remaining
         } else {
             self.has_room()?; // again, since many requests can have waited at once
             self.session_leases.insert(lease, ttl, self.now())
         };
-        Ok(self.granted(&name, &owner, fence, &slots, remaining))
+        let max_hold_ms = hold_until.map(|limit| millis(limit.since(self.now())));
+        Ok(Granted { max_hold_ms, ..self.granted(&claim.holding, fence, &slots, remaining) })
     }
 
     pub(crate) async fn check(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
+        let holding = Holding::exclusive(name.clone(), *owner);
         let asked_at = self.now();
         // A check counts no loss, since others than the holder ask too, also after the release.
         let Some(holder) = self.locks.store().holder(name, owner).await? else {
-            return Err(self.lost(name, owner, NOT_HELD).await.0);
+            return Err(self.lost(&holding, NOT_HELD).await.0);
         };
         let remaining = match self.session_leases.remaining(owner, self.now()) {
             Some(Duration::ZERO) => return Err(Problem::lost(name.as_str(), "it has expired")),
             Some(remaining) => remaining,
-            None => self.left_in_store(name, &holder, asked_at)?,
+            None => self.left_in_store(&holding, &holder, asked_at)?,
         };
-        Ok(self.granted(name, owner, holder.fence, &holder.slots, remaining))
+        Ok(self.granted(&holding, holder.fence, &holder.slots, remaining))
     }
 
     pub(crate) async fn release(&self, name: &LockName, owner: &Owner) -> Result<(), Problem> {
+        // The owner token decides, whatever the mode.
+        self.release_holding(&Holding::exclusive(name.clone(), *owner)).await
+    }
+
+    pub(crate) async fn release_holding(&self, holding: &Holding) -> Result<(), Problem> {
+        let (name, owner) = (holding.name(), &holding.owner);
+        self.renewables.remove(owner);
         // End the holder's stream also if the caller disconnects or the reply is lost: the store may have released the
         // lock.
         let _stream = Presence::until(|| self.streams.released(name, owner));
         // A repeated release is bound to find nothing, so only the first one can count as a loss in the metrics.
         let is_first = self.losses.note_release(owner);
-        let unfinished = self.clean_up_on_drop(name, owner);
+        let unfinished = self.clean_up_on_drop(holding);
         let released = match self.session_leases.remove(name, owner) {
             Some(mut lease) => lease.release().await,
-            // The owner token decides, whatever the mode.
-            None => self.locks.store().release(&Holding::exclusive(name.clone(), *owner)).await,
+            None => self.locks.store().release(holding).await,
         };
         let released = released.inspect_err(|error| {
             if is_first && error.applied() == Applied::No {
@@ -204,7 +219,7 @@ impl App {
             Release::AlreadyExpired => ("it had expired, or was released before", LossReason::Expired),
             Release::HeldByOther => ("another client holds the lock now", LossReason::TakenOver),
         };
-        let (problem, broken) = self.lost(name, owner, why).await;
+        let (problem, broken) = self.lost(holding, why).await;
         // The lease was not lost if our own cleaner has released it, after an earlier request had failed.
         if was_cleaned_up && broken.is_none() {
             return Ok(());
@@ -212,35 +227,42 @@ impl App {
         if is_first {
             self.losses.count(name, owner, broken.unwrap_or(reason));
         }
-        Err(problem)
+        Err(problem.because(broken.unwrap_or(reason)))
     }
 
     /// Returns a guard for a release that can fail or lose its caller. In a private service, dropping the guard passes
     /// the release to the library's cleaner.
-    pub(crate) fn clean_up_on_drop(&self, name: &LockName, owner: &Owner) -> Presence<impl FnOnce()> {
+    pub(crate) fn clean_up_on_drop(&self, holding: &Holding) -> Presence<impl FnOnce()> {
         Presence::until(move || {
-            if let Some(remaining) = self.parent_leases.pass_to_cleaner(name, owner, self.now()) {
-                self.locks.release_in_background(Holding::exclusive(name.clone(), *owner), remaining);
+            if let Some(remaining) = self.parent_leases.pass_to_cleaner(holding, self.now()) {
+                self.locks.release_in_background(holding.clone(), remaining);
             }
         })
     }
 
-    fn granted(&self, name: &LockName, owner: &Owner, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
+    /// Notes that the client is told to count on its lease for the time `left`.
+    pub(crate) fn note_promise(&self, holding: &Holding, left: Duration) {
         let now = self.now();
-        self.parent_leases.insert(name, owner, now, now.after(left));
+        self.parent_leases.insert(holding, now, now.after(left));
+    }
+
+    fn granted(&self, holding: &Holding, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
+        self.note_promise(holding, left);
         Granted {
-            name: name.to_string(),
-            owner: owner.to_string(),
+            name: holding.name().to_string(),
+            owner: holding.owner.to_string(),
             fence: fence.map(Fence::get),
             fence_str: fence.map(|fence| fence.to_string()),
             slots: slots.to_vec(),
             remaining_ms: millis(left),
             ends_with_service: self.locks.capabilities().grants_end_with_process(),
+            max_hold_ms: None,
         }
     }
 
     /// The remaining time of a lease that is only in the store, and not among the session leases.
-    fn left_in_store(&self, name: &LockName, holder: &Holder, asked_at: Moment) -> Result<Duration, Problem> {
+    fn left_in_store(&self, holding: &Holding, holder: &Holder, asked_at: Moment) -> Result<Duration, Problem> {
+        let name = holding.name();
         let Some(expires_in) = holder.expires_in.filter(|_| self.locks.store().can_renew(holder)) else {
             let message = format!(
                 "{name} is held, but on this store only the program that took a lock can renew and check its lease; ask \
@@ -251,6 +273,10 @@ impl App {
         let most = self.may_be_held(holder);
         if most.is_zero() {
             return Err(Problem::lost(name.as_str(), "the longest time to hold it is over"));
+        }
+        if expires_in > labels::ttl_of(holder) {
+            // The client is about to rely on this extension, so a batch must not renew with the remembered TTL.
+            self.renewables.remove(&holding.owner);
         }
         Ok(self.left(asked_at, expires_in.saturating_sub(self.locks.capabilities().precision)).min(most))
     }
@@ -269,14 +295,18 @@ impl App {
     }
 
     /// The problem `lost`. If somebody broke the lock, it says who, and comes with the reason for the metrics.
-    async fn lost(&self, name: &LockName, owner: &Owner, why: &str) -> (Problem, Option<LossReason>) {
-        match self.locks.breaks().of(owner).await.filter(|entry| entry.name == name.as_str()) {
-            Some(entry) => (Problem::lost(name.as_str(), format!("{why}; {entry}")), Some(LossReason::Deleted)),
-            None => (Problem::lost(name.as_str(), why), None),
+    async fn lost(&self, holding: &Holding, why: &str) -> (Problem, Option<LossReason>) {
+        let is_held = |name: &str| holding.wants().iter().any(|want| want.name.as_str() == name);
+        match self.locks.breaks().of(&holding.owner).await.filter(|entry| is_held(&entry.name)) {
+            Some(entry) => (Problem::lost(&entry.name, format!("{why}; {entry}")), Some(LossReason::Deleted)),
+            None => match holding.wants().len() - 1 {
+                0 => (Problem::lost(holding.name().as_str(), why), None),
+                others => (Problem::lost(&format!("{} and {others} more", holding.name()), why), None),
+            },
         }
     }
 
-    fn now(&self) -> Moment {
+    pub(crate) fn now(&self) -> Moment {
         self.locks.clock().now()
     }
 }

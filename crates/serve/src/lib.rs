@@ -13,6 +13,7 @@
 
 mod app;
 mod auth;
+mod batches;
 mod caller;
 mod cancel;
 mod cancellable;
@@ -24,16 +25,19 @@ mod description;
 mod elections;
 mod events;
 mod force;
+mod frames;
 mod guard;
 mod health;
 mod hold;
 mod input;
 mod jobs;
+mod keep_alive;
 mod labels;
 mod leader;
 mod leaderships;
 mod leases;
 mod listing;
+mod multiplex;
 mod name_labels;
 mod names;
 mod once;
@@ -41,8 +45,10 @@ mod os;
 mod own_user;
 mod page;
 mod parent;
+mod private_routes;
 mod probes;
 mod problem;
+mod renewables;
 mod rewriting;
 mod router;
 mod server;
@@ -50,16 +56,17 @@ mod session_leases;
 mod stopping;
 mod streams;
 mod tls;
+mod token_file;
 mod usage;
 mod view;
 mod watch;
 mod watcher;
 
+#[doc(hidden)]
+pub use crate::{config::Private, cron_probes::CronProbes, parent::AtEnd};
 pub use crate::{
     config::{Config, Listen, Tls},
     leader::LeaderPage,
     problem::problems,
     server::Service,
 };
-#[doc(hidden)]
-pub use crate::{cron_probes::CronProbes, parent::AtEnd};

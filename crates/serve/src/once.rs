@@ -194,6 +194,7 @@ async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusC
 
     // `keep` releases the lease too, so it counts a loss for the metrics as `App::release` does: only the first time.
     let is_first = app.losses.note_release(&owner);
+    app.renewables.remove(&owner);
     let once = app.locks.once(key.as_str());
     let kept = match without_result {
         Some(true) => match once.keep(&owner, &Unsent).await {
@@ -262,7 +263,7 @@ impl App {
 }
 
 /// The lock that a client holds while it does the work.
-fn lock(key: &LockName) -> Result<LockName, Problem> {
+pub(crate) fn lock(key: &LockName) -> Result<LockName, Problem> {
     Ok(LockName::new(format!("once/{key}"))?)
 }
 

@@ -16,11 +16,20 @@ use sha2::{Digest, Sha256};
 
 const HTML: &str = include_str!("page/page.html");
 const STYLE: &str = include_str!("page/page.css");
+/// The files are one module in the browser, so each can use what the others declare. page.js starts it.
 const SCRIPT: &str = concat!(
-    include_str!("page/page.js"),
-    include_str!("page/records.js"),
-    include_str!("page/leaders.js"),
+    include_str!("page/dom.js"),
+    include_str!("page/words.js"),
+    include_str!("page/service.js"),
+    include_str!("page/feed.js"),
+    include_str!("page/filter.js"),
+    include_str!("page/elections.js"),
+    include_str!("page/locks.js"),
+    include_str!("page/changes.js"),
+    include_str!("page/breaking.js"),
     include_str!("page/jobs.js"),
+    include_str!("page/token.js"),
+    include_str!("page/page.js"),
 );
 
 static PAGE: LazyLock<String> = LazyLock::new(|| {

@@ -1,18 +1,14 @@
 //! The detached leases of a private service's parent process, so that the service can release them when that has ended.
-//! The table also keeps what their renewals need to know, and which of their releases the cleaner has taken over.
+//! The table also notes which of their releases the cleaner has taken over.
 
 use std::{
-    collections::HashMap,
     mem,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
     time::Duration,
 };
 
-use fencepost::{Fence, LockName, Ttl, claim::Claim, clock::Moment, lock::Owner};
-use fencepost_core::mutex::Mutex;
+use fencepost::{Ttl, claim::Holding, clock::Moment, lock::Owner};
+use fencepost_core::{mutex::Mutex, owner::OwnerMap};
 
 /// What a private service does with the leases of its parent when it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,24 +29,23 @@ pub(crate) struct ParentLeases {
 
 #[derive(Debug, Default)]
 struct Table {
-    leases: HashMap<Owner, ParentLease>,
+    leases: OwnerMap<ParentLease>,
     /// At this size, the table drops the leases that have expired without a release.
     prune_at: usize,
 }
 
 #[derive(Debug)]
 pub(crate) struct ParentLease {
-    pub(crate) name: LockName,
+    pub(crate) holding: Holding,
     /// For the lease of a leader.
     pub(crate) term: Option<u64>,
     ends: Moment,
-    renewable: Option<Renewable>,
     is_with_cleaner: bool,
 }
 
 impl ParentLease {
-    fn new(name: &LockName, ends: Moment) -> Self {
-        Self { name: name.clone(), term: None, ends, renewable: None, is_with_cleaner: false }
+    fn new(holding: &Holding, ends: Moment) -> Self {
+        Self { holding: holding.clone(), term: None, ends, is_with_cleaner: false }
     }
 
     /// For a release that finds the lease gone: whether the cleaner has released it, since it cannot have expired yet.
@@ -59,37 +54,29 @@ impl ParentLease {
     }
 }
 
-/// What stays the same from one renewal of a lease to the next.
-#[derive(Clone, Debug)]
-pub(crate) struct Renewable {
-    pub(crate) claim: Arc<Claim>,
-    pub(crate) fence: Option<Fence>,
-    pub(crate) slots: Box<[u32]>,
-}
-
 impl ParentLeases {
     pub(crate) fn start_tracking(&self) {
         self.table.lock().get_or_insert_default();
     }
 
     /// Notes a grant or a renewal.
-    pub(crate) fn insert(&self, name: &LockName, owner: &Owner, now: Moment, ends: Moment) {
+    pub(crate) fn insert(&self, holding: &Holding, now: Moment, ends: Moment) {
         let mut table = self.table.lock();
         let Some(Table { leases, prune_at }) = table.as_mut() else { return };
         if leases.len() >= *prune_at {
             leases.retain(|_, lease| lease.ends > now);
             *prune_at = 2 * leases.len() + 100;
         }
-        leases.entry(*owner).or_insert_with(|| ParentLease::new(name, ends)).ends = ends;
+        leases.entry(holding.owner).or_insert_with(|| ParentLease::new(holding, ends)).ends = ends;
     }
 
     /// Notes that the cleaner takes over the release of a lease, and returns the lease's remaining time. `None` if the
     /// service is shared, or if the cleaner has that release already.
-    pub(crate) fn pass_to_cleaner(&self, name: &LockName, owner: &Owner, now: Moment) -> Option<Duration> {
+    pub(crate) fn pass_to_cleaner(&self, holding: &Holding, now: Moment) -> Option<Duration> {
         let mut table = self.table.lock();
         // The lease can come from a service that this one has replaced.
-        let unknown = || ParentLease::new(name, now.after(Ttl::DEFAULT.get()));
-        let lease = table.as_mut()?.leases.entry(*owner).or_insert_with(unknown);
+        let unknown = || ParentLease::new(holding, now.after(Ttl::DEFAULT.get()));
+        let lease = table.as_mut()?.leases.entry(holding.owner).or_insert_with(unknown);
         let is_new = !mem::replace(&mut lease.is_with_cleaner, true);
         is_new.then(|| lease.ends.since(now))
     }
@@ -98,18 +85,6 @@ impl ParentLeases {
         if let Some(lease) = self.table.lock().as_mut().and_then(|table| table.leases.get_mut(owner)) {
             lease.term = Some(term);
         }
-    }
-
-    pub(crate) fn set_renewable(&self, renewable: Renewable) {
-        let owner = renewable.claim.owner();
-        if let Some(lease) = self.table.lock().as_mut().and_then(|table| table.leases.get_mut(owner)) {
-            lease.renewable = Some(renewable);
-        }
-    }
-
-    pub(crate) fn renewable(&self, name: &LockName, owner: &Owner) -> Option<Renewable> {
-        let renewable = self.table.lock().as_ref()?.leases.get(owner)?.renewable.clone()?;
-        (renewable.claim.name() == name).then_some(renewable)
     }
 
     pub(crate) fn remove(&self, owner: &Owner) -> Option<ParentLease> {
@@ -129,7 +104,7 @@ impl ParentLeases {
     }
 
     /// Removes and returns the leases that the service must release as it ends.
-    pub(crate) fn take_those_to_release(&self) -> HashMap<Owner, ParentLease> {
+    pub(crate) fn take_those_to_release(&self) -> OwnerMap<ParentLease> {
         let mut table = self.table.lock();
         table.as_mut().filter(|_| self.are_released_at_end()).map(mem::take).unwrap_or_default().leases
     }

@@ -7,8 +7,11 @@ use axum::{
     extract::Path,
     response::{IntoResponse, Response},
 };
-use fencepost::{Error, ErrorKind, claim::Contention};
-use fencepost_core::secret::masked;
+use fencepost::{
+    Error, ErrorKind,
+    claim::{Contention, LossReason},
+};
+use fencepost_core::{error::Operation, secret::masked};
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
 use utoipa::{
@@ -23,22 +26,32 @@ use crate::view::Party;
 pub(crate) struct Problem {
     /// Its kind, as a path of this service: `/problems/busy`, `/problems/lost` and others. A program decides by this.
     #[serde(rename = "type")]
-    kind: String,
+    #[schema(value_type = String)]
+    kind: Box<str>,
     /// The kind in a few words.
     title: &'static str,
     /// The HTTP status.
     status: u16,
     /// What happened, how things stand now, and what to do.
-    detail: String,
+    #[schema(value_type = String)]
+    detail: Box<str>,
     /// The field or parameter that is wrong.
     #[serde(skip_serializing_if = "Option::is_none")]
     field: Option<String>,
+    /// With `busy`, after a request for several locks: the one that is busy.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    lock: Option<Box<str>>,
     /// With `busy`: a holder of the lock, if the store knows it.
     #[serde(skip_serializing_if = "Option::is_none")]
     holder: Option<Box<Party>>,
     /// With `busy`: how many clients waited before this one, if the store knows.
     #[serde(skip_serializing_if = "Option::is_none")]
     ahead: Option<u64>,
+    /// With `lost`, if it is known: why, such as `expired`, `taken_over` or `deleted`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    reason: Option<LossReason>,
 }
 
 /// A kind of problem: the last part of its type, its title and its status.
@@ -97,9 +110,19 @@ pub(crate) async fn explain(Path(kind): Path<String>) -> Result<String, Problem>
 
 impl Problem {
     pub(crate) fn new(Kind(kind, title, status): Kind, detail: impl Into<String>) -> Self {
-        let kind = format!("/problems/{kind}");
-        let detail = masked(&detail.into()).into_owned();
-        Self { kind, title, status: status.as_u16(), detail, field: None, holder: None, ahead: None }
+        let kind = format!("/problems/{kind}").into();
+        let detail = masked(&detail.into()).into();
+        Self {
+            kind,
+            title,
+            status: status.as_u16(),
+            detail,
+            field: None,
+            lock: None,
+            holder: None,
+            ahead: None,
+            reason: None,
+        }
     }
 
     /// A field or parameter that is wrong.
@@ -121,12 +144,26 @@ impl Problem {
         }
     }
 
+    /// Names the one among several locks that the problem is about.
+    pub(crate) fn at_lock(self, name: &str) -> Self {
+        Self { lock: Some(name.into()), ..self }
+    }
+
     pub(crate) fn lost(name: &str, why: impl std::fmt::Display) -> Self {
         Self::new(LOST, format!("the lease of {name} is lost: {why}; stop the work that the lock protects"))
     }
 
+    /// Adds the reason of a loss, which the client needs for its metrics.
+    pub(crate) fn because(self, reason: LossReason) -> Self {
+        Self { reason: Some(reason), ..self }
+    }
+
     pub(crate) fn is_lost(&self) -> bool {
         self.kind.strip_prefix("/problems/") == Some(LOST.0)
+    }
+
+    pub(crate) fn cancelled() -> Self {
+        Self::new(CANCELLED, "the wait is cancelled, and you hold no lock")
     }
 
     pub(crate) fn stopping() -> Self {
@@ -151,8 +188,21 @@ impl From<Error> for Problem {
     fn from(error: Error) -> Self {
         let has_password = error.lock().is_some_and(|name| name.refuse_password().is_err());
         let is_about_name = has_password && error.kind() == ErrorKind::InvalidInput;
-        Self { field: is_about_name.then(|| "name".to_owned()), ..Self::new(Self::kind_of(&error), error.to_string()) }
+        let reason = if let ErrorKind::Lost(reason) = error.kind() { Some(reason) } else { None };
+        Self {
+            field: is_about_name.then(|| "name".to_owned()),
+            reason,
+            ..Self::new(Self::kind_of(&error), detail_of(&error))
+        }
     }
+}
+
+/// An outage concerns the whole store, so its message leaves out the internal name of the cell that was being read.
+fn detail_of(error: &Error) -> String {
+    let message = error.to_string();
+    let is_outage_at_cell = error.kind() == ErrorKind::Unavailable && error.operation() == Operation::Update;
+    let cell = error.lock().filter(|_| is_outage_at_cell);
+    cell.and_then(|cell| message.strip_prefix(&format!("cell {cell:?}: "))).unwrap_or(&message).to_owned()
 }
 
 impl IntoResponses for Problem {

@@ -8,7 +8,8 @@ use utoipa_axum::{router::OpenApiRouter, routes};
 
 use crate::{
     app::App,
-    cancel, description, elections, force, guard, health, hold, jobs, leases, listing, names, once, page,
+    batches, cancel, description, elections, force, guard, health, hold, jobs, leases, listing, names, once, page,
+    private_routes,
     problem::{self, METHOD, NOT_FOUND, Problem},
     watch,
 };
@@ -33,11 +34,15 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .routes(routes!(leases::renew))
         .routes(routes!(leases::check))
         .routes(routes!(leases::release))
+        .routes(routes!(batches::several::take_several))
+        .routes(routes!(batches::renewing::renew_many))
+        .routes(routes!(batches::several::release_several))
         .routes(routes!(cancel::cancel))
         .routes(routes!(elections::lead))
         .routes(routes!(elections::detached::campaign))
         .routes(routes!(elections::detached::renew_leadership))
         .routes(routes!(elections::detached::resign))
+        .routes(routes!(elections::list_elections))
         .routes(routes!(elections::show))
         .routes(routes!(elections::leader))
         .routes(routes!(elections::watch))
@@ -64,6 +69,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
     let description = Bytes::from(description::finish(paths));
 
     router
+        .merge(private_routes::routes(&app.config))
         .route("/openapi.json", get(move || async move { ([(header::CONTENT_TYPE, "application/json")], description) }))
         .fallback(async || Problem::new(NOT_FOUND, "see /openapi.json for all pages"))
         .method_not_allowed_fallback(async |method: Method, uri: Uri| wrong_method(&method, &uri))

@@ -9,19 +9,18 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, middleware};
+use axum::Router;
 use fencepost::{
     Locks, Undecided,
     clock::{self, Moment},
 };
 use fencepost_core::{files::Files, store::BoxFuture, task};
 use futures_util::TryFutureExt;
-use http::HeaderValue;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use rustls::ServerConfig;
 use tokio::{
-    io::{AsyncRead, AsyncWrite},
+    io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader},
     sync::watch,
     task::JoinSet,
 };
@@ -30,15 +29,17 @@ use tower_service::Service as _;
 
 use crate::{
     app::App,
-    auth::Tokens,
     capacity::{self, within_file_limit},
     config::{Config, Listen, Tls},
     connection::{Listener, Peer, Stream},
-    health, names,
+    frames, health,
+    keep_alive::{IDLE_LIMIT, KeepAlive},
+    multiplex, names,
     parent::AtEnd,
     rewriting, router,
     stopping::Stopping,
     tls,
+    token_file::TokenFile,
 };
 
 /// This many connections beyond the limit get a response: renewals, releases and probes work, and requests for
@@ -46,11 +47,6 @@ use crate::{
 const SPARE_CONNECTIONS: usize = 100;
 /// A client has this long to send the head of its first request.
 const HEAD_WITHIN: Duration = Duration::from_secs(10);
-/// How long a connection can be idle between requests. A request that leaves just as the service closes the connection
-/// fails, so this is longer than the 60 s after which load balancers close it themselves.
-const IDLE_LIMIT: Duration = Duration::from_secs(125);
-/// Announces a little less than [`IDLE_LIMIT`].
-const KEEP_ALIVE: &str = "timeout=120";
 /// The service accepts request heads up to this size in bytes, and refuses those of twice the size. Without a limit,
 /// each client could make the service keep 400 KB.
 const MAX_HEAD: usize = 64 * 1024;
@@ -79,7 +75,7 @@ impl Service {
     /// cannot be read, or the address is in use.
     pub async fn bind(locks: Locks<Undecided>, config: Config) -> io::Result<Self> {
         config.check()?;
-        let tokens = config.tokens.as_deref().map(Tokens::follow);
+        let tokens = config.tokens.as_deref().map(TokenFile::open);
         let tls = config.tls.clone().map(|Tls { certificate, key }| {
             Files::read(vec![certificate.clone(), key.clone()], move || tls::read(&certificate, &key))
         });
@@ -159,8 +155,7 @@ impl Service {
         let Self { app, tls, mut listener, stop, address } = self;
         let clock = app.locks.clock().clone();
         let router = router::router(app.clone());
-        let when_full =
-            router.clone().layer(middleware::from_fn_with_state(app.clone(), capacity::on_spare_connection));
+        let when_full = capacity::when_full(&app, router.clone());
         let most = app.max_connections();
         let spare = within_file_limit(2 * SPARE_CONNECTIONS) / 2; // at most an eighth of the open files
         let mut connections = JoinSet::new();
@@ -228,8 +223,9 @@ fn upkeep(app: Arc<App>, tls: Option<Arc<Files<ServerConfig>>>) -> JoinSet<()> {
         let follow_files = async {
             loop {
                 clock::sleep(clock, LOOK_AT_FILES_EVERY).await;
+                app.tokens.iter().for_each(TokenFile::look);
                 // `newest` reloads a file that has changed. Requests only call `last`, which never touches the disk.
-                let _ = (app.tokens.as_ref().map(Files::newest), tls.as_deref().map(Files::newest));
+                let _ = tls.as_deref().map(Files::newest);
             }
         };
         tokio::join!(app.session_leases.end_those_due(clock), follow_files, health::sum_up(clock));
@@ -245,6 +241,24 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Io for T {}
 async fn serve(app: Arc<App>, router: Router, stream: Stream, tls: Option<Arc<ServerConfig>>, peer: Peer) {
     let stream: Box<dyn Io> = match (stream, tls) {
         (Stream::Tcp(stream), None) => Box::new(stream),
+        (Stream::Unix(stream), _) if app.config.private.is_some() => {
+            // The buffer only keeps the first bytes. Larger reads pass it by.
+            let mut stream = BufReader::with_capacity(16, stream);
+            let was_stopping = app.stopping.at().is_some();
+            let first = tokio::select! {
+                biased;
+                read = stream.fill_buf() => read.ok().and_then(|bytes| bytes.first().copied()),
+                _ = app.stopping.begun(), if !was_stopping => None,
+                () = clock::sleep(&clock::BootClock, HEAD_WITHIN) => None,
+            };
+            match first {
+                Some(byte) if frames::can_begin_with(byte) => {
+                    return Box::pin(multiplex::answer(app, router, stream, peer)).await;
+                }
+                Some(_) => Box::new(stream),
+                None => return,
+            }
+        }
         (Stream::Unix(stream), _) => Box::new(stream),
         (Stream::Tcp(stream), Some(tls)) => {
             // In a box, so that a connection without TLS needs no memory for the handshake.
@@ -262,19 +276,20 @@ async fn serve(app: Arc<App>, router: Router, stream: Stream, tls: Option<Arc<Se
 async fn answer(app: &App, router: Router, stream: Box<dyn Io>, peer: Peer) {
     let is_used = AtomicBool::new(false);
     let stays_unused = async {
-        clock::sleep(&**app.locks.clock(), HEAD_WITHIN).await;
+        clock::sleep(&clock::BootClock, HEAD_WITHIN).await; // a test can move the store's clock
         if is_used.load(Relaxed) {
             std::future::pending().await
         }
     };
 
-    let service = service_fn(|mut request| {
+    let service = service_fn(|request| {
         is_used.store(true, Relaxed);
+        let (mut request, keep_alive) = KeepAlive::watch(request);
         let warning = app.warnings.check_request(&request);
         names::prepare(&mut request);
         request.extensions_mut().insert(peer.clone());
         router.clone().call(request).map_ok(|mut response| {
-            response.headers_mut().insert("keep-alive", HeaderValue::from_static(KEEP_ALIVE));
+            keep_alive.announce(response.headers_mut());
             if let Some(warning) = warning {
                 response.headers_mut().insert(rewriting::HEADER, warning);
             }

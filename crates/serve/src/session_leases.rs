@@ -15,6 +15,7 @@ use std::{
 
 use fencepost::{
     Efficiency, Error, Lease, LockName,
+    claim::Holding,
     clock::{Clock, Moment},
     lock::{AnyMode, Owner},
 };
@@ -57,9 +58,10 @@ impl SessionLeases {
     }
 
     /// Gives the client of a lease its TTL again, but extends it to `latest` at most. `None` if the lease is not here.
-    pub(crate) fn renew(&self, owner: &Owner, now: Moment, latest: Moment) -> Option<Result<Duration, Error>> {
+    pub(crate) fn renew(&self, holding: &Holding, now: Moment, latest: Moment) -> Option<Result<Duration, Error>> {
+        let owner = &holding.owner;
         let mut table = self.table.lock();
-        let entry = table.entries.get_mut(owner)?;
+        let entry = table.entries.get_mut(owner).filter(|entry| entry.lease.name() == holding.name())?;
         if let Err(lost) = entry.lease.check() {
             return Some(Err(lost));
         }

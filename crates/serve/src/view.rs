@@ -43,7 +43,7 @@ pub(crate) struct Person {
 }
 
 /// Who leads an election.
-#[derive(Debug, Serialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, ToSchema)]
 pub(crate) struct Leader {
     /// The number of the leadership. It rises with each leader.
     term: u64,

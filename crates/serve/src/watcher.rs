@@ -8,15 +8,16 @@
 //! **One task polls the store for all clients.** So the store's load does not grow with the number of people who watch.
 //! Rejected: a subscription in each store, which knows only the locks of its own client.
 
+mod leaders;
 mod pace;
 
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use fencepost::{
-    Efficiency, Error, LockName, Locks,
+    Efficiency, Error, Locks,
     breaks::Break,
     claim::{Holder, LockState},
-    clock::{self, Moment},
+    clock::{self, Clock, Moment},
     store::{Page, PageRequest},
     watch::{self, Change},
 };
@@ -25,7 +26,11 @@ use serde::Serialize;
 use tokio::sync::broadcast;
 use utoipa::ToSchema;
 
-use self::pace::{MAX_UNWATCHED, Pace, Pause, UNWATCHED_LIMIT};
+pub(crate) use self::leaders::SeenElection;
+use self::{
+    leaders::Leaders,
+    pace::{MAX_UNWATCHED, Pace, Pause, UNWATCHED_LIMIT, answers, until_store_is_back},
+};
 use crate::{
     auth::Access,
     config::Config,
@@ -98,6 +103,7 @@ pub(crate) struct Snapshot {
 #[derive(Debug)]
 pub(crate) struct Watcher {
     seen: Mutex<Seen>,
+    leaders: Leaders,
     changes: broadcast::Sender<Arc<Event>>,
     new_subscriber: tokio::sync::Notify,
     polled: tokio::sync::watch::Sender<Polled>,
@@ -141,7 +147,15 @@ struct Seen {
 impl Default for Watcher {
     fn default() -> Self {
         let (changes, _) = broadcast::channel(1024);
-        Self { seen: Mutex::default(), changes, new_subscriber: tokio::sync::Notify::new(), polled: Default::default() }
+        // The locks of the first listing were taken before the service started, and are no changes.
+        let seen = Mutex::new(Seen { has_gap: true, ..Seen::default() });
+        Self {
+            seen,
+            leaders: Leaders::default(),
+            changes,
+            new_subscriber: tokio::sync::Notify::new(),
+            polled: Default::default(),
+        }
     }
 }
 
@@ -191,6 +205,12 @@ impl Watcher {
         (snapshot, changes)
     }
 
+    /// The elections of the last minutes. Each says when it was seen, so this waits only briefly for a new listing.
+    pub(crate) async fn elections(&self, clock: &dyn Clock, access: &Access) -> Vec<SeenElection> {
+        clock::within(clock, MAX_AGE, self.until_up_to_date(clock.now())).await;
+        self.leaders.list(access, oldest_remembered(clock::wall_unix_ms(clock)))
+    }
+
     /// The ids of the holders in the remembered changes that lost their lock by this break.
     pub(crate) fn hit_by(&self, entry: &Break) -> Vec<String> {
         let seen = self.seen.lock();
@@ -207,12 +227,16 @@ impl Watcher {
                 self.until_watched().await;
             }
             let pause = self.poll(locks, warnings, &mut pace).await;
-            clock::sleep(clock, pause.watched).await;
+            if pace.is_failing() {
+                clock::within(clock, pause.watched, until_store_is_back(locks)).await;
+            } else {
+                clock::sleep(clock, pause.watched).await;
+            }
             if !self.is_watched() {
                 {
                     let mut seen = self.seen.lock();
                     seen.since_unix_ms = None;
-                    seen.has_gap |= pause.is_for_large_store();
+                    seen.has_gap |= pause.is_for_large_store() || !config.remembers_changes;
                 }
                 clock::within(clock, pause.unwatched.saturating_sub(pause.watched), self.until_watched()).await;
             }
@@ -240,7 +264,10 @@ impl Watcher {
             Ok(Listing::All(states)) => {
                 let pause = pace.after_listing(took, states.len());
                 warnings.check_listing(&states);
-                self.update(states, clock::wall_unix_ms(clock));
+                let at_unix_ms = clock::wall_unix_ms(clock);
+                // First, so that a page which reacts to a change knows whether its lock is an election.
+                self.leaders.update(locks, &states, oldest_remembered(at_unix_ms)).await;
+                self.update(states, at_unix_ms);
                 (Polled::Listed { began }, pause)
             }
             Ok(Listing::CutShort) => {
@@ -271,11 +298,8 @@ impl Watcher {
 
         let clock = &**locks.clock();
         // An outage must not pass for a large store: the changes around it are those that an operator wants to see.
-        if pace.was_slow() {
-            let any = LockName::new("readyz")?;
-            if clock::within(clock, UNWATCHED_LIMIT, store.inspect(Some(&any))).await.transpose()?.is_none() {
-                return Ok(Listing::NotTried);
-            }
+        if pace.was_slow() && !answers(locks).await? {
+            return Ok(Listing::NotTried);
         }
 
         let request = PageRequest::new(MAX_UNWATCHED);
@@ -309,10 +333,14 @@ impl Watcher {
             let _ = self.changes.send(event);
         }
 
-        let oldest = at_unix_ms.saturating_sub(millis(REMEMBERED_FOR));
+        let oldest = oldest_remembered(at_unix_ms);
         while last.len() > REMEMBERED || last.front().is_some_and(|event| event.at_unix_ms < oldest) {
             last.pop_front();
         }
         *before = states;
     }
+}
+
+fn oldest_remembered(now_unix_ms: u64) -> u64 {
+    now_unix_ms.saturating_sub(millis(REMEMBERED_FOR))
 }

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, response::IntoResponse};
-use fencepost::{Attempt, Error, Fence, LockName, Wait, clock, election::Leader, lock::Owner};
+use fencepost::{Attempt, Error, Fence, LockName, Wait, claim::Holding, clock, election::Leader, lock::Owner};
 use http::StatusCode;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -46,12 +46,12 @@ pub(crate) struct Incumbent {
     /// The owner token that `campaign` returned.
     #[serde(deserialize_with = "input::owner")]
     #[schema(value_type = String, pattern = "^[0-9a-fA-F]{40}$")]
-    owner: Owner,
+    pub(crate) owner: Owner,
     /// The term that `campaign` returned.
     #[schema(value_type = FenceInput)]
-    term: Fence,
+    pub(crate) term: Fence,
     /// The leader value. A renewal publishes it again.
-    word: String,
+    pub(crate) word: String,
 }
 
 /// Lead an election without an open connection
@@ -96,26 +96,9 @@ pub(crate) async fn campaign(
 pub(crate) async fn renew_leadership(
     State(app): State<Arc<App>>,
     Name(name): Name,
-    Body(Incumbent { owner, term, word }): Body<Incumbent>,
+    Body(incumbent): Body<Incumbent>,
 ) -> Result<Json<Granted>, Problem> {
-    let word = checked_value(Some(word))?;
-    let holder = app.holder_to_renew(&name, &owner).await?;
-    let granted = app.renew(&name, &owner).await?;
-    app.parent_leases.set_term(&owner, term.get());
-    app.leaderships.note_renewal(&name, owner, tenure(&app, &granted), &**app.locks.clock());
-
-    let ttl = labels::ttl_of(&holder).min(app.may_be_held(&holder));
-    let election = app.locks.election(name.as_str())?;
-    let republish = async {
-        let term = match holder.fence {
-            Some(fence) => fence.get(),
-            // The term comes from the client, and one that is too high would hide the values of later leaders.
-            None => election.limit_term(term.get()).await?,
-        };
-        election.republish(Leader { term, claimant: holder.claimant.without_process(), word }, ttl).await
-    };
-    publish(&app, republish).await;
-    Ok(Json(granted))
+    app.renew_leadership(&name, incumbent).await.map(Json)
 }
 
 /// Give up a leadership
@@ -134,6 +117,28 @@ pub(crate) async fn resign(
 }
 
 impl App {
+    /// Renews the lease, and publishes the leader value again.
+    pub(crate) async fn renew_leadership(&self, name: &LockName, incumbent: Incumbent) -> Result<Granted, Problem> {
+        let Incumbent { owner, term, word } = incumbent;
+        let word = checked_value(Some(word))?;
+        let (granted, holder) = self.read_and_renew(name, &owner).await?;
+        self.parent_leases.set_term(&owner, term.get());
+        self.leaderships.note_renewal(name, owner, tenure(self, &granted), &**self.locks.clock());
+
+        let ttl = labels::ttl_of(&holder).min(self.may_be_held(&holder));
+        let election = self.locks.election(name.as_str())?;
+        let republish = async {
+            let term = match holder.fence {
+                Some(fence) => fence.get(),
+                // The term comes from the client, and one that is too high would hide the values of later leaders.
+                None => election.limit_term(term.get()).await?,
+            };
+            election.republish(Leader { term, claimant: holder.claimant.without_process(), word }, ttl).await
+        };
+        publish(self, republish).await;
+        Ok(granted)
+    }
+
     /// Withdraws the leader value, and releases the lease.
     pub(crate) async fn resign(&self, name: &LockName, owner: &Owner, term: u64) -> Result<(), Problem> {
         let election = self.locks.election(name.as_str())?;
@@ -148,7 +153,8 @@ impl App {
             }
         };
 
-        let unfinished = self.clean_up_on_drop(name, owner);
+        let holding = Holding::exclusive(name.clone(), *owner);
+        let unfinished = self.clean_up_on_drop(&holding);
         let is_withdrawn = publish(self, withdraw()).await;
         unfinished.stay(); // disarms the guard, since `release` has its own
         let released = self.release(name, owner).await;

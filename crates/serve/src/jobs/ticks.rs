@@ -9,7 +9,7 @@ use fencepost::{
     clock::{self, wall_unix_ms},
     jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED, is_refusal},
     lock::{AnyMode, Owner},
-    scheduler::{DEFAULT_RETRY_PAUSE, LatestTick, MAX_ATTEMPTS, Outlook, Schedule, Scheduled, TickBegun, TickTurn},
+    scheduler::{DEFAULT_RETRY_PAUSE, LatestTick, MAX_ATTEMPTS, Schedule, Scheduled, TickBegun, TickTurn},
 };
 use fencepost_core::presence::Presence;
 use http::StatusCode;
@@ -19,6 +19,7 @@ use utoipa::{
     openapi::{RefOr, Schema},
 };
 
+use super::timer::{Step, Timer};
 use crate::{
     app::App,
     caller::Caller,
@@ -64,6 +65,10 @@ pub(crate) struct BeginTick {
     max_hold: Option<Span>,
     /// Who runs the job, for people who look at the locks. The default is the client's address.
     client: Option<String>,
+    /// For `next`: what your timer remembers. The answer then has a `step`.
+    timer: Option<Timer>,
+    /// For `begin`: the tick that the `step` named. With it, a late call is never taken for an early one.
+    tick_unix_ms: Option<u64>,
 }
 
 /// Whether to run the job. If it is due, the answer also has the fields of a lease.
@@ -78,6 +83,9 @@ struct Verdict {
     /// If it is due: which run of the tick this is, from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     attempt: Option<u32>,
+    /// If it is due: for how many milliseconds another attempt would repeat the run if a shutdown stopped it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    repeatable_for_ms: Option<u64>,
     /// If it is not due: `succeeded`, `running`, `failed`, `superseded`, `paused` or `other_time_zone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
@@ -140,6 +148,9 @@ enum Ended {
 /// The next tick of a schedule.
 #[derive(Debug, Serialize, ToSchema)]
 pub(crate) struct NextTick {
+    /// If you have sent `timer`: what to do. Of the other fields, you then need only `missed` and `warning`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    step: Option<Step>,
     /// Its time, in milliseconds since 1970.
     tick_unix_ms: u64,
     /// The time until then, by the service's clock.
@@ -170,7 +181,7 @@ pub(crate) struct NextTick {
 /// Ask when to call `begin`
 ///
 /// For clients without a timer that reads schedules. It checks the fields as `begin` does, and adds a new job to the
-/// list of jobs. An existing job gets another schedule only while you keep asking as `recheck_ms` says, so one request
+/// list of jobs. An existing job gets another schedule only while you keep asking as the answers say, so one request
 /// is a harmless preview. It also answers while the store is unreachable.
 #[utoipa::path(post, path = "/v1/jobs/{name}/next", tag = "once", request_body = BeginTick,
     params(Named),
@@ -186,21 +197,29 @@ pub(crate) async fn next_tick(
     let schedule = begin.schedule()?;
     let job = begin.job(&app, &name, schedule.clone())?;
     input::ttl(begin.ttl)?;
-    let (state, catch_up, missed, refusal) = match job.outlook().await {
-        Ok(Outlook { latest, catch_up, missed, .. }) => (latest, catch_up, missed, None),
-        Err(error) => (LatestTick::Over, false, None, Some(begin.tolerate(error)?)),
+    let timer = begin.timer.map(|timer| timer.at(wall_unix_ms(&**app.locks.clock())));
+    let (outlook, refusal) = match job.outlook().await {
+        Ok(outlook) => (Some(outlook), None),
+        Err(error) => (None, Some(begin.tolerate(error)?)),
     };
     if begin.is_strict() && begin.time_zone.is_some() {
         // If this fails, the alarm ends by itself.
         clock::within(&**app.locks.clock(), END_REFUSAL_WITHIN, app.locks.jobs().end_refusal(&name)).await;
     }
+
     let now = wall_unix_ms(&**app.locks.clock());
     let tick = schedule.next_tick(now).ok_or_else(|| Problem::field("schedule", "it has no further tick"))?;
+    let (step, missed) = match timer {
+        Some(timer) => job.step_of(&timer, outlook.as_ref()).map(|(step, missed)| (Some(step.into()), missed))?,
+        None => (None, outlook.as_ref().and_then(|outlook| outlook.missed.clone())),
+    };
+    let (state, catch_up) = outlook.map_or((LatestTick::Over, false), |outlook| (outlook.latest, outlook.catch_up));
     let remaining_ms = tick.saturating_sub(now);
     let recheck_ms = if let LatestTick::Undecided(pause) = state { Some(pause.as_millis() as u64) } else { None };
     let latest = schedule.latest_tick(now);
 
     Ok(Json(NextTick {
+        step,
         tick_unix_ms: tick,
         remaining_ms,
         joinable: state == LatestTick::Joinable,
@@ -238,7 +257,7 @@ pub(crate) async fn begin_tick(
     let taking = Taking { ttl: begin.ttl, max_hold: begin.max_hold, client: begin.client.clone(), ..Taking::default() };
     let mut request = Request::new(name, &taking, &peer, access)?;
     let ttl = request.detach(&app);
-    let call = app.stopping.unless_begun(job.call()).await?;
+    let call = app.stopping.unless_begun(job.call_for(begin.tick_unix_ms)).await?;
     let beginning = async {
         match call.begin(|wait| request.of(&app, wait).standing_by().attempt()).await {
             Ok(begun) => Ok(Ok(begun)),
@@ -257,7 +276,8 @@ pub(crate) async fn begin_tick(
 
     match begun {
         Ok(TickBegun::Ours { lease, turn, .. }) => {
-            let verdict = Verdict { due: true, attempt: Some(turn.attempt()), ..verdict };
+            let repeatable_for_ms = Some(turn.repeatable_for().as_millis() as u64);
+            let verdict = Verdict { due: true, attempt: Some(turn.attempt()), repeatable_for_ms, ..verdict };
             let lease = Some(hand_over(app, lease, *turn, ttl).await?);
             Ok((StatusCode::CREATED, Json(BeginReply { verdict, lease })))
         }

@@ -1,15 +1,10 @@
-//! Renews a detached lease.
-//!
-//! # Design
-//!
-//! **A private service reads a lease from the store only for its first renewal.** It then remembers what it has read,
-//! so that later renewals are one request, as in the library. The store still decides, since it renews only the owner's
-//! grant (O2). Rejected: the same for a shared service, whose leases other programs may extend or release meanwhile.
+//! Renews a detached lease. It makes a [`Plan`] from the store's record of the lease, and then extends the lease if the
+//! plan says so. A [batch](crate::batches) takes the same steps for many leases at once.
 
-use std::{sync::Arc, time::Duration};
+use std::{slice, sync::Arc, time::Duration};
 
 use fencepost::{
-    LockName, Ttl,
+    Error, LockName, Ttl,
     claim::{Claim, Holder, Holding, LossReason, Renewal, Want},
     clock::Moment,
     lock::Owner,
@@ -19,88 +14,107 @@ use super::{Granted, NOT_HELD};
 use crate::{
     app::App,
     labels,
-    parent::Renewable,
     problem::{self, Problem},
+    renewables::Renewable,
 };
+
+/// What a renewal has to do in the store.
+pub(crate) enum Plan {
+    /// Nothing, and the lease lasts this long.
+    Lasts(Duration),
+    Extend(Renewable),
+}
 
 impl App {
     /// Gives the client of a lease its TTL again.
     pub(crate) async fn renew(&self, name: &LockName, owner: &Owner) -> Result<Granted, Problem> {
-        if let Some(Renewable { claim, fence, slots }) = self.parent_leases.renewable(name, owner) {
-            return match self.extend(claim).await? {
-                Ok(remaining) => Ok(self.granted(name, owner, fence, &slots, remaining)),
-                Err(_) => Err(self.not_renewed(name, owner).await),
-            };
-        }
+        self.read_and_renew(name, owner).await.map(|(granted, _)| granted)
+    }
 
+    /// Like `renew`, and also returns the store's record from before the renewal.
+    pub(crate) async fn read_and_renew(&self, name: &LockName, owner: &Owner) -> Result<(Granted, Holder), Problem> {
+        let holding = Holding::exclusive(name.clone(), *owner);
         let asked_at = self.now();
-        let holder = self.holder_to_renew(name, owner).await?;
-        if labels::max_hold_of(&holder).is_some() {
-            self.losses.note_limit(owner, asked_at.after(self.may_be_held(&holder)));
-        }
-        let remaining = match self.session_leases.renew(owner, self.now(), self.renews_until()) {
-            Some(remaining) => remaining?,
-            None => self.renew_in_store(name, owner, &holder, asked_at).await?,
+        let Some(holder) = self.locks.store().holder(name, owner).await? else {
+            return Err(self.not_renewed(&holding).await);
         };
-        Ok(self.granted(name, owner, holder.fence, &holder.slots, remaining))
+        let remaining = match self.plan(&holding, &holder, asked_at)? {
+            Plan::Lasts(remaining) => Some(remaining),
+            Plan::Extend(renewable) => {
+                let answer = self.locks.store().renew(slice::from_ref(&renewable.claim)).await.pop();
+                self.extended(&renewable, answer)?
+            }
+        };
+        let Some(remaining) = remaining else { return Err(self.not_renewed(&holding).await) };
+        Ok((self.granted(&holding, holder.fence, &holder.slots, remaining), holder))
     }
 
-    /// The store's record of a lease that its client wants to renew. If there is none, the lease counts as lost.
-    pub(crate) async fn holder_to_renew(&self, name: &LockName, owner: &Owner) -> Result<Holder, Problem> {
-        match self.locks.store().holder(name, owner).await? {
-            Some(holder) => Ok(holder),
-            None => Err(self.not_renewed(name, owner).await),
+    /// Plans a renewal without a request to the store, if the service knows the lease and all is well with it.
+    pub(crate) fn plan_from_memory(&self, holding: &Holding) -> Option<Plan> {
+        let now = self.now();
+        // The library renews a session lease, and learns of its loss.
+        if let Some(renewed) = self.session_leases.renew(holding, now, self.renews_until()) {
+            return renewed.ok().map(Plan::Lasts);
         }
+        let known = self.renewables.get(holding.wants().iter().map(|want| &want.name), &holding.owner, now)?;
+        let has_whole_ttl_left = now.after(known.claim.ttl.get()) <= known.hold_until;
+        has_whole_ttl_left.then_some(Plan::Extend(known))
     }
 
-    async fn not_renewed(&self, name: &LockName, owner: &Owner) -> Problem {
-        let (problem, broken) = self.lost(name, owner, NOT_HELD).await;
-        self.note_failed_renewal(name, owner, broken.unwrap_or(LossReason::Expired));
-        problem
-    }
-
-    fn note_failed_renewal(&self, name: &LockName, owner: &Owner, reason: LossReason) {
-        self.losses.count_at_renewal(name, owner, reason);
-        self.leaderships.note_end(name, owner);
-    }
-
-    async fn renew_in_store(
-        &self,
-        name: &LockName,
-        owner: &Owner,
-        holder: &Holder,
-        asked_at: Moment,
-    ) -> Result<Duration, Problem> {
-        let left = self.left_in_store(name, holder, asked_at)?;
+    /// Plans a renewal from `holder`, the record of the lease's first lock, which was read at `asked_at` or later.
+    pub(crate) fn plan(&self, holding: &Holding, holder: &Holder, asked_at: Moment) -> Result<Plan, Problem> {
+        let name = holding.name();
         let most = self.may_be_held(holder);
+        let hold_until = asked_at.after(most);
+        if labels::max_hold_of(holder).is_some() {
+            self.losses.note_limit(&holding.owner, hold_until);
+        }
+        if let Some(renewed) = self.session_leases.renew(holding, self.now(), self.renews_until()) {
+            return Ok(Plan::Lasts(renewed?));
+        }
+
+        let left = self.left_in_store(holding, holder, asked_at)?;
         let expires_in = holder.expires_in.unwrap_or_default();
         // A renewal must not shorten the lease, since the client relies on the time that it got before. If `max_hold`
         // allows only a shorter TTL, or no valid one, the lease stays as it is.
         let ttl = labels::ttl_of(holder).max(expires_in).min(most);
-        let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(left) };
-        let claimant = Arc::new(holder.claimant.clone());
-        let holding = Holding::one(Want { name: name.clone(), mode: holder.mode }, *owner);
-        let claim = Arc::new(Claim { holding, ttl, claimant });
-        let remaining = self.extend(claim.clone()).await?.map_err(|reason| {
-            self.note_failed_renewal(name, owner, reason);
-            Problem::lost(name.as_str(), reason)
-        })?;
+        let Some(ttl) = Ttl::new(ttl).ok().filter(|ttl| ttl.get() >= expires_in) else { return Ok(Plan::Lasts(left)) };
+        let holding = match holding.wants() {
+            [_] => Holding::one(Want { name: name.clone(), mode: holder.mode }, holding.owner),
+            _ => holding.clone(),
+        };
+        let claim = Arc::new(Claim { holding, ttl, claimant: Arc::new(holder.claimant.clone()) });
+        let renewable = Renewable { claim, hold_until };
 
-        // A private service can reuse this claim only if all later renewals have the same TTL.
-        if labels::max_hold_of(holder).is_none() && ttl.get() == labels::ttl_of(holder) {
-            self.parent_leases.set_renewable(Renewable { claim, fence: holder.fence, slots: holder.slots.clone() });
+        // A batch can reuse this claim only if the later renewals have the same TTL.
+        if ttl.get() == labels::ttl_of(holder) {
+            self.renewables.insert(renewable.clone(), self.now());
         }
-        // etcd renews to the TTL of the grant, which can reach beyond `max_hold`.
-        Ok(remaining.min(most))
+        Ok(Plan::Extend(renewable))
     }
 
-    /// Returns how long the lease lasts now, or why the store no longer has it.
-    async fn extend(&self, claim: Arc<Claim>) -> Result<Result<Duration, LossReason>, Problem> {
-        match self.locks.store().renew(&[claim]).await.pop() {
-            Some(Ok(Renewal::Renewed { counted_from, ttl })) => Ok(Ok(self.left(counted_from.moment(), ttl))),
-            Some(Ok(Renewal::Lost(reason))) => Ok(Err(reason)),
-            Some(Err(error)) => Err(error.into()),
-            None => Err(Problem::new(problem::UNAVAILABLE, "the store gave no answer")),
+    /// Reads the store's answer. Returns how long the lease lasts now, or `None` if the store no longer has it.
+    pub(crate) fn extended(
+        &self,
+        renewable: &Renewable,
+        answer: Option<Result<Renewal, Error>>,
+    ) -> Result<Option<Duration>, Problem> {
+        match answer.ok_or_else(|| Problem::new(problem::UNAVAILABLE, "the store gave no answer"))?? {
+            // etcd renews to the TTL of the grant, which can reach beyond `max_hold`.
+            Renewal::Renewed { counted_from, ttl } => {
+                Ok(Some(self.left(counted_from.moment(), ttl).min(renewable.hold_until.since(self.now()))))
+            }
+            Renewal::Lost(_) => Ok(None),
         }
+    }
+
+    /// Counts a lease that the store no longer has as lost, and returns the problem for its client.
+    pub(crate) async fn not_renewed(&self, holding: &Holding) -> Problem {
+        let (name, owner) = (holding.name(), &holding.owner);
+        let (problem, broken) = self.lost(holding, NOT_HELD).await;
+        let reason = broken.unwrap_or(LossReason::Expired);
+        self.losses.count_at_renewal(name, owner, reason);
+        self.leaderships.note_end(name, owner);
+        problem.because(reason)
     }
 }

@@ -8,6 +8,8 @@
 
 use std::time::Duration;
 
+use fencepost::{Efficiency, Error, LockName, Locks, clock};
+
 /// While nobody watches, the service gives up a listing after this time.
 pub(super) const UNWATCHED_LIMIT: Duration = Duration::from_secs(1);
 /// While nobody watches, the service follows no more locks than this.
@@ -22,6 +24,8 @@ const QUICK: Duration = Duration::from_millis(100);
 const LARGE: Duration = Duration::from_secs(60 * 60);
 /// The pause after quick failures grows up to this, so that a page is live again soon after an outage.
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
+/// During an outage, the service checks this often whether it is over.
+const PROBE_EVERY: Duration = Duration::from_secs(2);
 
 /// What the earlier listings have shown.
 #[derive(Debug, Default)]
@@ -81,6 +85,27 @@ impl Pause {
     /// Whether the service lists nothing until somebody watches, and so misses the changes.
     pub(super) fn is_for_large_store(self) -> bool {
         self.unwatched == LARGE
+    }
+}
+
+/// Whether the store answers in time for one lock, which is quick however large it is.
+pub(super) async fn answers(locks: &Locks<Efficiency>) -> Result<bool, Error> {
+    let any = LockName::new("readyz")?;
+    let answer = clock::within(&**locks.clock(), UNWATCHED_LIMIT, locks.store().inspect(Some(&any))).await;
+    Ok(answer.transpose()?.is_some())
+}
+
+/// Completes at the end of an outage, so that the changes catch up without waiting out a long pause. If the store
+/// answers at once, the listing has failed for another reason, and this never completes.
+pub(super) async fn until_store_is_back(locks: &Locks<Efficiency>) {
+    if answers(locks).await.unwrap_or(false) {
+        return std::future::pending().await;
+    }
+    loop {
+        clock::sleep(&**locks.clock(), PROBE_EVERY).await;
+        if answers(locks).await.unwrap_or(false) {
+            return;
+        }
     }
 }
 

@@ -41,8 +41,13 @@ fn a_full_service_renews_and_ends_every_kind_of_lease() {
     let elected = take("/v1/elections/leader/campaign", ttl);
     let leader = json!({ "owner": elected["owner"], "term": elected["term"], "word": "" });
 
+    let several = take("/v1/leases/take", r#"{"names": ["a"], "ttl": "10m"}"#);
+    let several = json!({ "leases": [{ "owner": several["leases"][0]["owner"], "locks": ["a"] }] });
+
     let _streams = fill(&world);
     for (path, body, status) in [
+        ("leases/renew", &several, 200),
+        ("leases/release", &several, 204),
         ("locks/orders/1/renew", &lock, 200),
         ("locks/orders/1/check", &lock, 200),
         ("locks/-/release?name=orders/1", &lock, 204),

@@ -227,3 +227,20 @@ fn a_refusal_names_the_remedy() {
         assert!(refused.body.contains(remedy), "{refused:?}");
     }
 }
+
+#[test]
+fn a_client_that_needs_a_newer_service_gets_no_lock() {
+    let world = World::new();
+    let take = |protocol| world.post(&format!("/v1/locks/-/take?name=a&protocol={protocol}"), "");
+    assert_eq!(take(3).problem()["field"], "protocol");
+    assert_eq!(take(2).status, 201);
+}
+
+#[test]
+fn a_shared_service_has_no_controls_for_tests_even_on_a_store_in_memory() {
+    let world = World::on("memory:no-controls");
+    assert_eq!(world.post("/v1/locks/a/take", "").status, 201);
+    assert_eq!(world.post("/v1/private/advance", r#"{"by": "1h"}"#).status, 404);
+    assert_eq!(world.post("/v1/private/end-lease", r#"{"name": "a"}"#).status, 404);
+    assert_eq!(world.post("/v1/locks/a/take", "").status, 409);
+}

@@ -3,6 +3,7 @@
 // How long something took, for bounds with a wide margin; no deadline is decided by it.
 #![allow(clippy::disallowed_methods)]
 
+mod batches;
 mod cancelling;
 mod capacity;
 mod description;
@@ -13,11 +14,13 @@ mod holding;
 mod leases;
 mod listing;
 mod metrics;
+mod multiplex;
 mod once;
 mod page;
 mod proxies;
 mod records;
 mod replicas;
+mod revocation;
 mod stores;
 mod ticks;
 mod transport;

@@ -1,10 +1,10 @@
 # Prints each fault of the service's page in a browser on a line. It follows browser.py. PAGE has the functions to call,
-# and the addresses of two services: one for everybody, and one with tokens.
+# the addresses of a service for everybody and of one with tokens, and an argument for those functions.
 import http.client
 import tempfile
 import time
 
-LOOKS, EVERYBODY, WITH_TOKENS = PAGE.split()
+LOOKS, EVERYBODY, WITH_TOKENS, ARGUMENT = PAGE.split()
 EVIL = "<img src=x onerror=\"document.title='broken'\">"
 GROUNDS = {"light": "rgb(253, 252, 249)", "dark": "rgb(22, 25, 29)"}
 
@@ -46,6 +46,10 @@ def holder(name):
 
 
 class Page(Browser):
+    def open(self, page):
+        super().open("about:blank")  # or a change of the fragment alone would load nothing
+        super().open(page)
+
     def until(self, condition, message):
         """Yield the message if the condition does not come true."""
         came = self.value(f"""(async () => {{
@@ -56,7 +60,7 @@ class Page(Browser):
             yield f"{message}: {self.value('document.body.innerText')[:600]}"
 
     def shows(self, text, within="main"):
-        condition = f"document.querySelector('{within}').innerText.includes({json.dumps(text)})"
+        condition = f"document.querySelector('{within}')?.innerText.includes({json.dumps(text)})"
         return self.until(condition, f"{within} does not show {text}")
 
     def for_the_manual(self, name, height):
@@ -66,6 +70,28 @@ class Page(Browser):
 
     def type(self, text):
         self.ask("Input.insertText", text=text)
+
+    def click(self, *selectors):
+        for selector in selectors:
+            self.value(f"document.querySelector({json.dumps(selector)}).click()")
+
+    def filter(self, text):
+        self.value(f"window.filter.value = {json.dumps(text)}; window.filter.dispatchEvent(new Event('input'))")
+
+    def reload(self):
+        self.loaded = False
+        self.ask("Page.reload")
+        while not self.loaded:
+            self.hear()
+
+    def log_in(self, token):
+        faults = list(self.until("document.activeElement.id === 'token'", "the token's field has no focus"))
+        yield from faults
+        self.loaded = False
+        self.type(token)
+        self.press("Enter", 13, "\r")
+        while not self.loaded and not faults:
+            self.hear()
 
     def at(self):
         return self.value("document.activeElement.ariaLabel ?? document.activeElement.innerText")
@@ -93,10 +119,11 @@ def live(page):
     yield from keyboard(page, holding)
     yield from page.shows("ci-2", ".holders")
     page.picture("filtered.png")
-    page.value("const { filter } = window; filter.value = ''; filter.dispatchEvent(new Event('input'))")
+    page.filter("")
     yield from page.shows(EVIL)
     yield from page.shows(f"broke backup: {EVIL}", "#breaks")
     yield from page.shows(f"broke backup, held by ci-1: {EVIL}", "#changes")
+    yield from page.shows("1 break, the last ", "#breaks")
     yield from page.shows("ci-2 got backup", "#changes")
     waiting[0].close()
     yield from page.shows("ci-2 no longer holds backup", "#changes")
@@ -136,7 +163,7 @@ def jobs(page):
       .map((bar) => [bar.className, bar.offsetHeight])""")
     if [outcome for outcome, _ in bars[-2:]] != ["succeeded", "lease_lost"] or bars[-2][1] >= bars[-1][1]:
         yield f"the bars are {bars}"
-    page.for_the_manual("jobs.png", 460)
+    page.for_the_manual("jobs.png", 640)
     page.value("document.querySelector('[data-name=nightly-report] summary').click()")
     yield from page.shows("exit code 3 · cron@<b>db</b>", "#jobs")
     yield from page.shows("<i>no paper</i>", "[data-name=nightly-report] .stderr")
@@ -144,10 +171,7 @@ def jobs(page):
     page.press("/", 191, "/")
     page.type("sync")
     yield from page.shows("1 of 5 jobs")
-    page.loaded = False
-    page.ask("Page.reload")
-    while not page.loaded:
-        page.hear()
+    page.reload()
     yield from page.shows("1 of 5 jobs")
     page.value("history.back()")
     yield from page.shows("reindex", "#locks")
@@ -201,14 +225,15 @@ def stale(page):
     current = page.value(color)
     page.value("window.realFetch = fetch")
     refusal = """new Response('{"detail": "the store does not answer"}', { status: 503 })"""
-    for name, answer in {"refused": refusal, "late": "new Promise((done) => (window.answer = done))"}.items():
+    for name, answer in {"refused": refusal, "late": "new Promise((done) => (window.deliver = done))"}.items():
         page.value(f"window.fetch = async (path, request) => path === 'v1/locks' ? {answer} : realFetch(path, request)")
         yield from page.shows(" s old, so its holders and leaders may be gone")
         yield from page.until("!document.body.innerText.match(/lease:|Live/)", f"a {name} list looks live")
+        yield from page.shows("later ones may be missing", "#changes")
         if page.value(color) == current:
             yield f"the leader of a {name} list has its usual colour"
         page.picture(f"{name}.png")
-        page.value("window.fetch = realFetch; window.answer?.(fetch('v1/locks'))")
+        page.value("window.fetch = realFetch; window.deliver?.(fetch('v1/locks'))")
         yield from page.shows("Live", "#state")
         yield from page.shows("lease:", "#locks")
 
@@ -290,7 +315,7 @@ def many(page):
     if page.value("document.body.innerText.includes('fencepost.ttl')"):
         yield "the page shows an internal label"
     last = [hold("zebra", "stuck", "held"), hold("zebra", "patient", "waiting")]
-    page.value("window.filter.value = ''; window.filter.dispatchEvent(new Event('input'))")
+    page.filter("")
     yield from page.shows("the page shows the first 1,000 locks")
     yield from page.shows("zebra", ".lock")
     for answer in last:
@@ -325,31 +350,10 @@ def passwords(page):
 def tokens(page):
     """The page asks for a token, says what it does not allow, and forgets it with the tab."""
     page.open(WITH_TOKENS)
-    yield from page.until("document.getElementById('login').checkVisibility()", "the page does not ask for a token")
-    # A refusal of the list arrives only after the next token was entered, as on a slow network.
-    page.value("""{
-      const { fetch } = window;
-      window.fetch = async (path, request) => {
-        const answer = await fetch(path, request);
-        if (answer.status === 401 && path === 'v1/locks' && !request.method) {
-          document.title = 'refused';
-          await new Promise((done) => document.getElementById('login').addEventListener('submit', done));
-        }
-        return answer;
-      };
-    }""")
-    for token, answer, within in (
-        ("a-token-of-others", "does not know this token", "#login"),
-        ("0123456789abcdef", "only for reading", "#permissions"),
-    ):
-        page.value("document.getElementById('token').focus()")
-        page.value(
-            "{ const now = performance.now.bind(performance); performance.now = () => now() + 60000; }"
-        )  # a slow user
-        page.type(token)
-        page.press("Enter", 13, "\r")
-        yield from page.shows(answer, within)
-        yield from page.until("document.title === 'refused'", "the page does not ask for the list")
+    yield from page.log_in("a-token-of-others")
+    yield from page.shows("does not know this token", "#login")
+    yield from page.log_in("0123456789abcdef ")  # as it is often pasted
+    yield from page.shows("only for reading", "#permissions")
     yield from page.shows("jobs/1")
     yield from page.shows("memory · namespace shop", "#store")
     page.picture("token.png")

@@ -11,6 +11,7 @@ use fencepost::{
     clock::{BootClock, wall_unix_ms},
 };
 use fencepost_core::cells::{Change, Expected};
+use fencepost_servers::RedisServer;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
@@ -30,17 +31,19 @@ fn the_page_shows_locks_as_they_are_and_breaks_one_after_a_confirmation() {
     });
     let _held = guarded.runtime.block_on(guarded.locks.lock("jobs/1").attempt()).unwrap();
     let _running = record_jobs(&guarded);
-    look("live,tokens,many", [&world, &guarded]);
+    look("live,tokens,many", [&world, &guarded], "-");
 }
 
 #[test]
 #[ignore = "needs Chromium"]
 fn the_page_shows_jobs_leaders_and_breaks() {
-    let world = World::on("memory:page-of-jobs");
-    let _running = record_jobs(&world);
-    let jobs = world.locks.jobs();
-    world.runtime.block_on(jobs.pause("backup", Duration::from_secs(7200), Some("waits for <disk2>"))).unwrap();
-    look("jobs,elections", [&world, &world]);
+    look_at_jobs("jobs,elections");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_finds_jobs_by_their_state_and_keeps_the_focus_and_the_selection() {
+    look_at_jobs("reading_jobs");
 }
 
 #[test]
@@ -56,14 +59,59 @@ fn the_page_hides_the_passwords_of_urls() {
     store(&world, &format!("job/{secret}"), &job);
     let (jobs, reason) = (world.locks.jobs(), format!("waits for {secret}"));
     world.runtime.block_on(jobs.pause(secret, Duration::from_secs(7200), Some(&reason))).unwrap();
-    look("passwords", [&world, &world]);
+    look("passwords", [&world, &world], "-");
 }
 
-/// Calls these functions of page.py, with a service for everybody and one with tokens.
-fn look(functions: &str, [world, guarded]: [&World; 2]) {
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_shows_no_old_data_as_live_and_gives_each_answer_to_its_own_dialog() {
+    let server = RedisServer::start();
+    let earlier = World::on(&server.url());
+    assert_eq!(earlier.post("/v1/locks/older/take", r#"{"ttl": "10m"}"#).status, 201);
+    drop(earlier);
+    let world = World::on(&server.url());
+    look("restart,pending_break,outage", [&world, &world], &server.url());
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_finds_elections_and_names_in_a_long_list_and_forgets_what_a_revoked_token_saw() {
+    let tokens = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&tokens, "full full-56789abcdef read\nwriter writer-789abcdef write\n").unwrap();
+    let guarded = World::set_up(Some("memory:revoked-page"), |config| config.tokens = Some(tokens.path().to_owned()));
+    let world = World::on("memory:long-page");
+    look("unseen_election,names,revocation", [&world, &guarded], tokens.path().to_str().unwrap());
+}
+
+#[test]
+fn the_service_says_whether_a_job_has_been_replaced() {
+    let world = World::on("memory:replaced-job");
+    let _running = record_jobs(&world);
+    let [old, new] = ["invoices-c7cc1a8e", "invoices-0badcafe"].map(|name| LockName::new(name).unwrap());
+    world.runtime.block_on(world.locks.jobs().replace(&old, &new, wall_unix_ms(&BootClock))).unwrap();
+    let job = world.get("/v1/jobs/invoices-c7cc1a8e").json();
+    assert_eq!((&job["replaced_by"], &job["unnamed_in_crontab"]), (&json!("invoices-0badcafe"), &json!(false)));
+}
+
+fn look_at_jobs(functions: &str) {
+    let world = World::on(&format!("memory:page-of-{}", functions.replace([',', '_'], "-")));
+    let _running = record_jobs(&world);
+    let jobs = world.locks.jobs();
+    world.runtime.block_on(jobs.pause("backup", Duration::from_secs(7200), Some("waits for <disk2>"))).unwrap();
+    look(functions, [&world, &world], "-");
+}
+
+/// Calls these functions of page.py and page_incidents.py, with a service for everybody and one with tokens.
+fn look(functions: &str, [world, guarded]: [&World; 2], argument: &str) {
     let browser = browser().expect("the package chromium must be installed");
-    let script = concat!(include_str!("../../../laboratory/lab/tests/lab/browser.py"), "\n\n", include_str!("page.py"));
-    let pages = format!("{functions} http://{} http://{}", world.address, guarded.address);
+    let script = concat!(
+        include_str!("../../../laboratory/lab/tests/lab/browser.py"),
+        "\n\n",
+        include_str!("page_incidents.py"),
+        "\n\n",
+        include_str!("page.py")
+    );
+    let pages = format!("{functions} http://{} http://{} {argument}", world.address, guarded.address);
     // To look at the page oneself: a folder for pictures of what the browser showed.
     let pictures = std::env::var_os("PICTURES");
     let looked = Command::new("python3").args(["-c", script, browser, &pages]).args(pictures).output();

@@ -98,3 +98,23 @@ fn an_idle_connection_outlasts_the_renewal_interval_unless_it_never_sent_a_reque
     unused.set_read_timeout(Some(LONG)).unwrap();
     assert_eq!(unused.read(&mut [0]).unwrap(), 0);
 }
+
+#[test]
+fn a_refusal_that_comes_before_the_body_says_that_the_connection_ends() {
+    let world = World::new();
+    let connection = connect(&world);
+    let head = head_of(&connection, "POST /v1/nothing", "Content-Length: 2\r\n");
+    assert!(head.starts_with("HTTP/1.1 404") && head.contains("connection: close"), "{head}");
+    assert!(!head.contains("keep-alive"), "{head}");
+}
+
+#[test]
+fn a_request_with_a_body_leaves_its_connection_open() {
+    let world = World::new();
+    let mut connection = connect(&world);
+    let request = "POST /v1/locks/a/take HTTP/1.1\r\nContent-Type: application/json\r\nContent-Length: 2\r\n\r\n{}";
+    connection.write_all(request.as_bytes()).unwrap();
+    let lines = BufReader::new(connection).lines().map(Result::unwrap);
+    let head: Vec<_> = lines.take_while(|line| !line.is_empty()).collect();
+    assert!(head[0].starts_with("HTTP/1.1 201") && head.contains(&"keep-alive: timeout=120".into()), "{head:?}");
+}

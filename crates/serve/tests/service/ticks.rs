@@ -65,6 +65,43 @@ fn a_starting_client_learns_whether_to_join_the_latest_tick() {
 }
 
 #[test]
+fn a_timer_is_told_to_begin_a_tick_that_came_after_its_start_and_then_the_next_one() {
+    const DAY_MS: u64 = 24 * 3_600_000;
+    let world = World::new();
+    let ask = |timer| world.post("/v1/jobs/ci/report/next", &daily(json!({ "timer": timer }))).json();
+    let new = ask(json!({ "started_ms_ago": 0 }));
+    let [latest, next] = ["latest_tick_unix_ms", "tick_unix_ms"].map(|field| new[field].as_u64().unwrap());
+    assert_eq!(new["step"]["begin_tick_unix_ms"], next);
+    assert!((10 * 3_600_000..=12 * 3_600_000).contains(&new["step"]["after_ms"].as_u64().unwrap()), "{new}");
+
+    assert_eq!(
+        ask(json!({ "started_ms_ago": DAY_MS }))["step"],
+        json!({ "after_ms": 0, "begin_tick_unix_ms": latest })
+    );
+    let handled = json!({ "started_ms_ago": DAY_MS, "handled_tick_unix_ms": latest });
+    let kept_busy =
+        json!({ "started_ms_ago": DAY_MS, "last_run": { "ended_ms_ago": 0, "failed": false }, "wait_ms": 1000 });
+    for timer in [handled, kept_busy] {
+        assert_eq!(ask(timer)["step"]["begin_tick_unix_ms"], next);
+    }
+
+    // A timer with a new schedule has to keep asking.
+    let yearly = json!({ "schedule": "@yearly", "timer": { "started_ms_ago": 0 } });
+    assert_eq!(world.post("/v1/jobs/ci/report/next", &yearly.to_string()).json()["step"], json!({ "after_ms": 1000 }));
+}
+
+#[test]
+#[ignore = "timed"]
+fn a_late_call_that_names_its_tick_gets_it_although_the_next_one_is_near() {
+    let world = World::new();
+    let soon = instant(wall_unix_ms(&BootClock) + 8000);
+    let schedule = format!("{} {} * * * *", &soon[17..19], &soon[14..16]);
+    let ask = |operation, fields: Value| world.post(&format!("/v1/jobs/a/{operation}"), &fields.to_string()).json();
+    let latest = &ask("next", json!({ "schedule": schedule }))["latest_tick_unix_ms"];
+    assert_eq!(&ask("begin", json!({ "schedule": schedule, "tick_unix_ms": latest }))["tick_unix_ms"], latest);
+}
+
+#[test]
 fn only_a_strict_request_fails_for_an_ambiguous_schedule_or_another_local_zone() {
     let world = World::new();
     let quartz = |operation, strict: Option<bool>| {

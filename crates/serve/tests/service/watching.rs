@@ -46,6 +46,42 @@ fn changes_are_reported_right_after_an_outage() {
 }
 
 #[test]
+fn a_lock_from_before_the_start_of_the_service_is_no_change() {
+    let first = World::on("memory:held-before-the-start");
+    assert_eq!(first.post("/v1/locks/a/take", "").status, 201);
+    let snapshot = World::on("memory:held-before-the-start").listen("GET", "/v1/events").expect("snapshot");
+    assert_eq!((&snapshot["locks"][0]["name"], &snapshot["events"]), (&json!("a"), &json!([])));
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn the_message_about_an_outage_names_no_internal_cell() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    server.kill();
+    let problem = world.get("/v1/jobs").problem();
+    assert_eq!(problem["type"], "/problems/unavailable");
+    assert!(!problem["detail"].as_str().unwrap().contains("jobs/all"), "{problem}");
+}
+
+/// After five failures, the pause is 8 s.
+#[test]
+#[ignore = "needs Redis"]
+fn the_end_of_an_outage_ends_the_pause_after_failed_listings() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    let mut watcher = world.listen("GET", "/v1/events");
+    watcher.expect("snapshot");
+    server.cli(&["ACL", "SETUSER", "default", "-@all", "+acl"]);
+    thread::sleep(Duration::from_secs(9));
+    server.cli(&["ACL", "SETUSER", "default", "+@all"]);
+    assert_eq!(world.post("/v1/locks/a/take", "").status, 201);
+    let taken = Instant::now();
+    watcher.expect("change");
+    assert!(taken.elapsed() < Duration::from_secs(5), "{:?}", taken.elapsed());
+}
+
+#[test]
 fn probes_and_metrics_answer() {
     let world = World::new();
     assert_eq!(world.get("/healthz").body, "ok\n");

@@ -125,15 +125,13 @@ impl World {
         self.try_to_listen(method, path).unwrap()
     }
 
+    pub(crate) fn listen_with(&self, method: &str, path: &str, headers: &[&str]) -> Events {
+        Events::open(self.send(method, path, headers, "")).unwrap()
+    }
+
     /// The error is the head of an answer that is no stream.
     pub(crate) fn try_to_listen(&self, method: &str, path: &str) -> Result<Events, String> {
-        let mut events = Events(BufReader::new(self.send(method, path, &[], "")));
-        let head = events.block();
-        if !(head.contains(" 200 ") && head.contains("text/event-stream")) {
-            return Err(head);
-        }
-        assert!(head.contains("x-accel-buffering: no"), "{head}");
-        Ok(events)
+        Events::open(self.send(method, path, &[], ""))
     }
 
     /// In the first version of HTTP, the end of the connection is the end of the answer.
@@ -185,6 +183,16 @@ impl Answer {
 pub(crate) struct Events(BufReader<TcpStream>);
 
 impl Events {
+    fn open(connection: TcpStream) -> Result<Self, String> {
+        let mut events = Self(BufReader::new(connection));
+        let head = events.block();
+        if !(head.contains(" 200 ") && head.contains("text/event-stream")) {
+            return Err(head);
+        }
+        assert!(head.contains("x-accel-buffering: no"), "{head}");
+        Ok(events)
+    }
+
     /// The next event with its data; comments are passed over.
     #[track_caller]
     pub(crate) fn next(&mut self) -> (String, Value) {

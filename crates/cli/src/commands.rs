@@ -119,8 +119,8 @@ pub(crate) enum Subcommand {
     /// meantime wait for it to finish, for as long as --wait allows. If the command loses its lease, its host dies, or
     /// a signal to `fencepost` ends it, nothing is saved, so the next call runs the command again from the beginning.
     ///
-    /// The store keeps up to 256 KiB of output, or half as much if the output is not UTF-8. If there was more, later
-    /// calls cannot replay it, and exit with 65 without running anything.
+    /// The store keeps any output of up to 125 KiB, and plain text of almost twice that. If there was more, later calls
+    /// cannot replay it, and exit with 65 without running anything.
     #[command(after_help = format!("Example: fencepost once invoice/42/2026-11 --keep 40d --retry-failed -- ./send-invoice.sh 42 2026-11\n\n{}", exit::codes()))]
     Once(once::Once),
     /// Run a service on one host at a time, with the other hosts standing by

@@ -39,7 +39,6 @@ fn parts() -> BTreeMap<&'static str, String> {
         ("exit codes", command::exit_codes()),
         ("fields", fields::tables()),
         ("main faults", faults::main_faults()),
-        ("scenarios", faults::scenarios()),
         ("metrics", metrics()),
         ("problems", problems()),
     ]);
@@ -81,13 +80,13 @@ fn pages_say_what_the_program_does() {
 /// A finding of `doctor` names the scenario that shows it, and so an anchor of the page about faults.
 #[test]
 fn each_scenario_of_a_finding_is_an_anchor() {
-    let page = fs::read_to_string(root().join("docs/guarantees.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference/fault-results.md")).unwrap();
     let mut seen = 0;
     for file in files_below(&root().join("crates"), "rs") {
         for part in fs::read_to_string(&file).unwrap().split(".shown_by(\"").skip(1) {
             let scenario = part.split('"').next().unwrap();
-            let known = scenario.is_empty() || page.contains(&format!("<a id=\"{scenario}\">"));
-            assert!(known, "{}: docs/guarantees.md has no {scenario:?}", file.display());
+            let known = scenario.is_empty() || page.contains(&format!("\n### {scenario}\n"));
+            assert!(known, "{}: docs/reference/fault-results.md has no {scenario:?}", file.display());
             seen += 1;
         }
     }

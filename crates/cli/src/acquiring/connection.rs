@@ -61,13 +61,6 @@ pub(crate) async fn browse_until(global: &Global, until: Moment) -> Result<Locks
     Ok(builder(global, &url, global.namespace()?).for_inspection().wait(until.since(BootClock.now())).open().await?)
 }
 
-/// Opens the store for a private service, and waits up to `wait` while it is unreachable.
-#[cfg(feature = "serve")]
-pub(crate) async fn open_for_private_service(global: &Global, wait: impl Into<Wait>) -> Result<Locks, Ending> {
-    let url = global.store()?;
-    Ok(builder(global, &url, global.namespace()?).wait(wait).open().await?)
-}
-
 /// Opens the store for a service, with metrics. It waits up to 30 s for a store that starts later.
 #[cfg(feature = "serve")]
 pub(crate) async fn open_for_service(global: &Global, metric_groups: &[String]) -> Result<Locks, Ending> {
@@ -75,7 +68,7 @@ pub(crate) async fn open_for_service(global: &Global, metric_groups: &[String]) 
     Ok(builder(global, &url, global.namespace()?).metric_groups(metric_groups).wait(Wait::Forever).open().await?)
 }
 
-fn builder<'a>(global: &Global, url: &'a str, namespace: Namespace) -> LocksBuilder<'a> {
+pub(crate) fn builder<'a>(global: &Global, url: &'a str, namespace: Namespace) -> LocksBuilder<'a> {
     let builder = Locks::builder(url).namespace(namespace);
     if global.verbose > 0 { builder.observed() } else { builder }
 }

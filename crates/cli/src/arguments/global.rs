@@ -204,9 +204,13 @@ impl Global {
         matches!(self.choice.configured.get(), Some(Ok(None)))
     }
 
+    pub(crate) fn is_memory_store(&self) -> Result<bool, Ending> {
+        Ok(StoreUrl::parse(&self.store()?).is_ok_and(|url| memory::SCHEME.names.contains(&url.scheme())))
+    }
+
     /// Fails if a lock in the store would keep no other process out.
     pub(crate) fn refuse_memory_store(&self) -> Result<(), Ending> {
-        if StoreUrl::parse(&self.store()?).is_ok_and(|url| memory::SCHEME.names.contains(&url.scheme())) {
+        if self.is_memory_store()? {
             return Err(Ending::usage(
                 "`memory:` locks exist only in this process, so they would keep nobody out; name another store, such \
                  as file:/PATH for one host",

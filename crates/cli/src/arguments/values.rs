@@ -75,6 +75,9 @@ pub(crate) fn label(text: &str) -> Result<(String, String), String> {
             "a label's key must have 1 to 64 bytes and its value at most 256, without control characters".into()
         );
     }
+    if key.starts_with("fencepost.") {
+        return Err("keys that begin with `fencepost.` are reserved, so choose another key".into());
+    }
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -191,7 +191,8 @@ impl Diagnosis {
                 text.push_str(&format!("  change:   {}\n", display::harmless(change)));
             }
             if let Some(scenario) = finding.scenario {
-                text.push_str(&format!("  shown by: fencepost lab run {scenario} (docs/guarantees.md#{scenario})\n"));
+                let page = format!("docs/reference/fault-results.md#{scenario}");
+                text.push_str(&format!("  shown by: fencepost lab run {scenario} ({page})\n"));
             }
         }
         text

@@ -113,7 +113,7 @@ struct Printed {
 #[serde(rename_all = "snake_case")]
 enum Stdout {
     Text(String),
-    /// Output that is not UTF-8, in hexadecimal digits.
+    /// Output that is not UTF-8, or that JSON's escapes would make even longer, in hexadecimal digits.
     Hex(String),
 }
 
@@ -236,7 +236,7 @@ impl Invocation<'_> {
         let is_complete = !cut_short && !has_unfinished_work;
         let ending = match end {
             End::Code(exit_code) if is_complete && (exit_code == 0 || !self.args.retry_failed) => {
-                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(stdout) }, ending, &mut must_end).await
+                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(&stdout) }, ending, &mut must_end).await
             }
             _ => {
                 let found = guard.into_lease().release().await.ok(); // after an error, the drop repeats the release
@@ -290,7 +290,8 @@ impl Invocation<'_> {
                 return Ending::coded("lost", exit::LOST).saying(message);
             }
             Ok(Err(NotKept::Unfit(error))) if error.kind() == ErrorKind::InvalidInput => format!(
-                "the store keeps no output of more than {} KiB, so later calls with this key return 65",
+                "the output takes more than {} KiB once it is encoded for the store, so later calls with this key \
+                 return 65; have the command write long output to a file",
                 MAX_CELL_BYTES / 1024
             ),
             Ok(Err(why)) => why.to_string(),
@@ -309,8 +310,13 @@ impl Invocation<'_> {
 }
 
 impl Stdout {
-    fn of(bytes: Vec<u8>) -> Self {
-        String::from_utf8(bytes).map_or_else(|error| Self::Hex(hex::encode(error.as_bytes())), Self::Text)
+    fn of(bytes: &[u8]) -> Self {
+        // JSON writes a control character as six bytes, and puts quotes around either form.
+        let is_shorter = |text: &&str| serde_json::to_vec(text).is_ok_and(|json| json.len() <= 2 * text.len() + 2);
+        match str::from_utf8(bytes).ok().filter(is_shorter) {
+            Some(text) => Self::Text(text.to_owned()),
+            None => Self::Hex(hex::encode(bytes)),
+        }
     }
 
     fn bytes(&self) -> Result<Vec<u8>, Ending> {

@@ -61,7 +61,8 @@ pub(crate) fn resume(global: &Global, name: &LockName) -> Ending {
             let skipped = skipped_ticks(&jobs, name, None).await;
             return Ok(Ending::done().saying(format!("{name} will run again from its next tick")).adding_any(skipped));
         }
-        if jobs.get(name.as_str()).await?.schedule.is_none() {
+        let job = jobs.get(name.as_str()).await?;
+        if job.schedule.is_none() && job.runs.is_empty() {
             let message =
                 format!("the store has no scheduled job named {name:?}; check the name with `fencepost jobs`");
             return Err(Ending::usage(message).adding_any(store_hint));

@@ -262,7 +262,7 @@ impl Invocation<'_> {
 
     async fn hold(&self, Acquired { mut held, at, timing }: Acquired, stderr: Option<&mut Relay>) -> Ending {
         let fences = GrantInfo::of(&held).fences;
-        let (outcome, note) = match timing {
+        let (outcome, mut note) = match timing {
             Timing::Always => self.run_command(&held, stderr).await,
             Timing::Schedule(turn) => self.run_tick(&held, *turn, stderr).await,
             Timing::Period(tick) => match self.claim_period(*tick, &held).await {
@@ -277,7 +277,11 @@ impl Invocation<'_> {
             },
         };
         let Outcome { ending, by_our_signal, .. } = outcome;
-        let ending = if by_our_signal { ending } else { self.keep_for_min_hold(&held, at, ending).await };
+        let loss = if by_our_signal { None } else { self.keep_for_min_hold(&held, at).await };
+        let ending = match loss {
+            Some(loss) => self.supervisor.with_loss_after_the_end(ending, &loss, note.take()).await,
+            None => ending,
+        };
         self.supervisor.released(held.release(), fences, at, ending, note).await
     }
 
@@ -364,20 +368,17 @@ impl Invocation<'_> {
         outcome
     }
 
-    /// Keeps the lock until `--min-hold` is over, the lease is lost, or a signal asks this process to end.
-    async fn keep_for_min_hold(&self, held: &AnyWatcher, began: Moment, ending: Ending) -> Ending {
+    /// Keeps the lock until `--min-hold` is over or a signal asks this process to end. Returns the message about a loss
+    /// that comes first.
+    async fn keep_for_min_hold(&self, held: &AnyWatcher, began: Moment) -> Option<String> {
         let until = began.after(self.run.min_hold);
         tokio::select! {
             biased;
-            () = BootClock.sleep_until(until) => ending,
-            (_, reason) = held.lost() => match ending.exit_code {
-                exit::LOST => ending,
-                _ => {
-                    let reason = held.explain(&reason);
-                    ending.adding(format!("the lease was lost after the command, before --min-hold was over: {reason}"))
-                }
-            },
-            _ = self.supervisor.signals.next_end() => ending,
+            () = BootClock.sleep_until(until) => None,
+            (_, reason) = held.lost() => {
+                Some(format!("the lease was lost before --min-hold was over: {}", held.explain(&reason)))
+            }
+            _ = self.supervisor.signals.next_end() => None,
         }
     }
 }

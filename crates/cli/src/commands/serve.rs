@@ -97,10 +97,12 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
     };
 
     os::allow_many_files(); // each waiting client has a connection
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if args.private {
-        builder.worker_threads(1); // a host can have one such service for each core
-    }
+    // A host can have one private service for each core. On one thread, it also writes its replies in larger batches.
+    let mut builder = if args.private {
+        tokio::runtime::Builder::new_current_thread()
+    } else {
+        tokio::runtime::Builder::new_multi_thread()
+    };
 
     let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
@@ -109,7 +111,8 @@ pub(crate) fn serve(global: &Global, args: Serve) -> Ending {
 
     let ending = runtime.block_on(async {
         if args.private {
-            return private::serve(global, args.config(&global.namespace()?)).await;
+            let metric_groups = args.metric_groups.clone();
+            return private::serve(global, args.config(&global.namespace()?), &metric_groups).await;
         }
 
         if matches!(args.listen, Listen::Tcp(address) if !address.ip().to_canonical().is_loopback()) {

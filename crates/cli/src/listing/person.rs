@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt};
 use fencepost::claim::Claimant;
 use serde::Serialize;
 
-use crate::output::display;
+use crate::output::display::{self, MANUAL_RENEWAL};
 
 #[derive(Debug, Serialize)]
 pub(crate) struct Person<'a> {
@@ -24,7 +24,8 @@ pub(crate) struct Person<'a> {
 
 impl<'a> Person<'a> {
     pub(crate) fn of(claimant: &'a Claimant) -> Self {
-        let labels = claimant.own_labels().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let shown = claimant.own_labels().filter(|(key, _)| key != MANUAL_RENEWAL.0);
+        let labels = shown.map(|(key, value)| (key.as_str(), value.as_str())).collect();
         Self { claimant, host: claimant.host.as_str(), pid: claimant.pid, user: claimant.user.as_str(), labels }
     }
 }

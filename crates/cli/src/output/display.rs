@@ -13,6 +13,8 @@ pub(crate) use fencepost::clock::instant;
 
 /// The label in which `fencepost serve` names its client.
 const CLIENT: &str = "client";
+/// The label of a lease from `acquire --no-keep`, which only `renew` extends. It is not shown.
+pub(crate) const MANUAL_RENEWAL: (&str, &str) = ("fencepost.renewal", "manual");
 
 /// One phrase that names the holder, the time of the grant, and the time until the lease ends.
 pub(crate) fn holder(holder: &Holder) -> String {
@@ -31,13 +33,11 @@ pub(crate) fn holder(holder: &Holder) -> String {
 ///
 /// The name of a service's client comes first, because the process is then the service, which all its clients share.
 pub(crate) fn claimant(claimant: &Claimant) -> String {
+    let mut shown = claimant.clone();
+    shown.labels.retain(|(key, _)| key != CLIENT && key != MANUAL_RENEWAL.0);
     let description = match claimant.label(CLIENT) {
-        Some(client) => {
-            let mut service = claimant.clone();
-            service.labels.retain(|(key, _)| key != CLIENT);
-            format!("{client} via {service}")
-        }
-        None => claimant.to_string(),
+        Some(client) => format!("{client} via {shown}"),
+        None => shown.to_string(),
     };
 
     // The library does not limit labels, so the text is cut here.

@@ -1,9 +1,8 @@
-//! The tables of `docs/guarantees.md`, from the expectations that the laboratory tests.
+//! The table of `docs/guarantees.md`, from the expectations that the laboratory tests.
 
 use fencepost_lab::{
     Verdict,
     matrix::{self, Cell},
-    scenarios,
 };
 
 /// Each row's title and scenarios. A store gets the first one that is tested on it.
@@ -47,12 +46,4 @@ fn entry(cell: &Cell) -> &'static str {
         _ if cell.scenario.protects_data(cell.subject) => "by fence",
         _ => "**no**",
     }
-}
-
-/// Each scenario has an anchor, which `doctor` prints.
-pub(super) fn scenarios() -> String {
-    let items = scenarios::ALL.iter().map(|scenario| scenario.about()).map(|about| {
-        format!("- <a id=\"{0}\"></a>[{0}](reference/fault-results.md#{0}): {1}\n", about.name, about.title)
-    });
-    items.collect()
 }

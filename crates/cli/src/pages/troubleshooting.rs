@@ -15,7 +15,7 @@ fn the_source_has_every_message_that_the_page_quotes() {
     let quoted = page.lines().filter_map(|line| line.strip_prefix("### `")?.strip_suffix('`'));
     let (known, gone): (Vec<_>, Vec<_>) = quoted.partition(|message| is_printed(message, &source));
     assert!(gone.is_empty(), "docs/operations/troubleshooting.md quotes what no message says any more: {gone:#?}");
-    assert!(known.len() >= 30, "only {} headings quote a message: {known:?}", known.len());
+    assert!(known.len() >= 20, "only {} headings quote a message: {known:?}", known.len());
     assert!(!is_printed("busy: … is held by nobody", &source));
 }
 

@@ -40,6 +40,17 @@ pub(crate) enum Kind {
     Agent,
 }
 
+impl Kind {
+    /// `None` if the process is gone.
+    pub(crate) fn of(pid: Pid, program: &str) -> Option<Self> {
+        Some(match os::is_in_our_session(pid)? {
+            _ if AGENTS.contains(&program) => Self::Agent,
+            true => Self::Work,
+            false => Self::Daemon,
+        })
+    }
+}
+
 /// Some running programs, in the order of their kinds. The list is empty if the system does not show them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Programs(Vec<Program>);
@@ -53,14 +64,8 @@ struct Program {
 
 impl Programs {
     pub(crate) fn of(processes: Vec<(Pid, String)>) -> Self {
-        let program = |(pid, name): (Pid, String)| {
-            let kind = match os::is_in_our_session(pid)? {
-                _ if AGENTS.contains(&name.as_str()) => Kind::Agent,
-                true => Kind::Work,
-                false => Kind::Daemon,
-            };
-            Some(Program { kind, name, pid: pid.as_raw_pid() })
-        };
+        let program =
+            |(pid, name): (Pid, String)| Some(Program { kind: Kind::of(pid, &name)?, name, pid: pid.as_raw_pid() });
         let mut programs = Vec::from_iter(processes.into_iter().filter_map(program));
         programs.sort();
         programs.dedup_by(|next, kept| next.name == kept.name);

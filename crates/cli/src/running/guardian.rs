@@ -71,7 +71,7 @@ use crate::{
     },
     running::{
         background::{Background, Programs},
-        wire::{Channel, Ended, Report, Request, Start},
+        wire::{Channel, Ended, Killed, Report, Request, Start},
     },
 };
 
@@ -175,6 +175,7 @@ fn guard_once(
         tripwire: Tripwire::new(command, group),
         unkillable: None,
         left_behind: 0,
+        killed: None,
         background: locked.awaited().map(|kind| Background::new(kind, start.grace)),
     };
 
@@ -251,6 +252,7 @@ struct Guardian<'a> {
     /// not show.
     unkillable: Option<Vec<i32>>,
     left_behind: usize,
+    killed: Option<Killed>,
     /// `None` if no process may outlive the command for more than the grace time.
     background: Option<Background>,
 }
@@ -380,6 +382,7 @@ impl Guardian<'_> {
             in_time: self.plan.is_in_time(BootClock.now()),
             left_behind: self.left_behind,
             unkillable: self.unkillable.clone(),
+            killed: self.killed.clone(),
         }));
         Ok(())
     }

@@ -396,8 +396,11 @@ impl Supervisor<'_> {
                         let came_while_it_ran = leftovers.as_ref().map_or(came.len(), |left| left.earlier_signals);
                         let cut_short = asked_by(&came[..came_while_it_ran]);
                         let outcome = Outcome { by_our_signal: asked_by(&came), cut_short, ..outcome };
-                        let Some(leftovers) = leftovers else { return outcome };
-                        return self.judge(&leftovers, &ended, &came, &why, outcome);
+                        let outcome = match leftovers {
+                            Some(leftovers) => self.judge(&leftovers, &ended, &came, &why, outcome),
+                            None => outcome,
+                        };
+                        return outcome.unless_killed(ended.killed);
                     }
                     None => return self.guardian_died(place, command).await,
                 },

@@ -96,6 +96,14 @@ pub(crate) struct Ended {
     pub(crate) left_behind: usize,
     /// Set if there are processes that could not be ended. The list has those that /proc shows.
     pub(crate) unkillable: Option<Vec<i32>>,
+    pub(crate) killed: Option<Killed>,
+}
+
+/// The first program of the command, other than its main process, that a forwarded signal has killed.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Killed {
+    pub(crate) signal: i32,
+    pub(crate) program: String,
 }
 
 /// One end of the channel. It never blocks.

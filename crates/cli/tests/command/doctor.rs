@@ -18,7 +18,7 @@ fn the_class_decides_the_exit_code() {
             "Redis: good for efficiency, not for correctness\n",
             "\nrisk    eviction",
             "\neviction: this Redis evicts keys when its memory is full, including locks and the results of `once`, whose work then runs again\n  change:   set `maxmemory-policy noeviction`",
-            "docs/guarantees.md#restart-without-data",
+            "docs/reference/fault-results.md#restart-without-data",
         ] {
             assert!(output.stdout.contains(part), "{part:?} is not in {}", output.stdout);
         }

@@ -69,6 +69,7 @@ fn bad_input_gets_one_line_and_64() {
         &["run", "--label", "a=1", "--label", "a=2", "a", "--", "true"],
         &[&["run"], &many[..], &["a", "--", "true"]].concat(),
         &["acquire", "--for-pid=1", "--label", "a=1", "--label", "a=2", "a"],
+        &["acquire", "--for-pid=1", "--label", "fencepost.renewal=manual", "a"],
         &["--store", "", "run", "a", "--", "true"],
         &["run", "--on-lost", "perhaps", "a", "--", "true"],
         &["run", "--busy-code", "256", "a", "--", "true"],

@@ -200,6 +200,18 @@ fn a_job_that_checks_the_others_ignores_its_own_failure() {
 }
 
 #[test]
+fn a_job_that_has_only_run_by_hand_is_not_called_unknown() {
+    let world = World::new();
+    let crontab = world.directory.path().join("crontab");
+    std::fs::write(&crontab, "# fencepost: --name job\n0 3 * * * true\n").unwrap();
+    world.finish(&["cron", crontab.to_str().unwrap(), "--run", "job"]).with_code(0);
+
+    let refusal = world.finish(&["pause-job", "job", "--for", "1h"]).with_code(64).stderr;
+    assert!(refusal.contains("has runs but no schedule"), "{refusal}");
+    assert!(world.finish(&["resume-job", "job"]).with_code(0).stderr.contains("is not paused"));
+}
+
+#[test]
 fn a_paused_job_does_not_run_raises_no_alarm_and_shows_why() {
     let world = World::new();
     let call = || world.run(&["-v", "--schedule", "* * * * * *"], "job", "exit 3").ended();

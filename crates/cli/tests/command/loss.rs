@@ -224,6 +224,7 @@ fn a_loss_that_cuts_min_hold_short_is_reported() {
     assert_eq!(world.finish(&["break", "a"]).code, 0);
     let finished = running.ended();
     assert!(finished.code == 76 && finished.stderr.contains("before --min-hold was over"), "{}", finished.stderr);
+    assert!(!finished.stderr.contains("the release found"), "one loss has two reports: {}", finished.stderr);
 }
 
 #[test]

@@ -123,6 +123,16 @@ fn any_bytes_come_back_and_too_many_are_noted() {
     assert!(second.stderr.contains("its output was too long to store"), "{}", second.stderr);
 }
 
+#[test]
+fn output_of_the_promised_length_comes_back_whatever_json_would_make_of_it() {
+    let world = World::new();
+    for byte in [r"\000", r"\033", r"\n", r"\042"] {
+        let script = format!("head -c {} /dev/zero | tr '\\000' '{byte}'", 125 * 1024);
+        let [first, second] = [(); 2].map(|()| once(&world, &[], byte, &script).ended().with_code(0).stdout);
+        assert!(!first.is_empty() && first == second, "{byte}");
+    }
+}
+
 /// The lease is renewed and the work goes on, however slow the reader is.
 #[test]
 #[ignore = "needs Redis"]
@@ -266,7 +276,8 @@ fn a_result_is_kept_although_the_command_leaves_a_process_that_cannot_be_ended()
 #[test]
 fn output_that_is_cut_off_after_a_signal_is_no_success() {
     let world = World::new();
-    let script = format!("trap 'exit 0' TERM; seq 20000; {}", noting(&world, "sleep 1000 & wait"));
+    // The subshell notes the run, because until it has dropped the trap, it would swallow the signal.
+    let script = format!("trap 'exit 0' TERM; seq 20000; ({}) & wait", noting(&world, "exec sleep 1000"));
     let (_unread, writer) = std::io::pipe().unwrap();
     let mut running = world.command(&["once", "a", "--", "sh", "-c", &script]).stdout(writer).spawn().unwrap();
     eventually(|| runs(&world) == 1);

@@ -198,9 +198,22 @@ fn t1_renew_does_not_shorten_a_lease_behind_the_back_of_its_holder() {
     let mut running = world.run(&["--ttl", "10m"], "a", &script);
     assert_eq!(running.line(), "0");
     assert!(left("a") > 60_000);
+
+    let pid = std::process::id().to_string();
+    let owner = world.finish(&["acquire", "--for-pid", &pid, "--ttl", "10m", "renewed"]).stdout;
+    for (ttl, note) in [("1m", "the lease still ends in"), ("1h", "can reset it to its own TTL")] {
+        let stderr = world.finish(&["renew", "renewed", "--owner", owner.trim_end(), "--ttl", ttl]).with_code(0).stderr;
+        assert!(stderr.contains(note), "{stderr}");
+        assert!(left("renewed") > 60_000);
+    }
+    world.finish(&["release", "renewed", "--owner", owner.trim_end()]).with_code(0);
+
     let owner = world.finish(&["acquire", "--no-keep", "--ttl", "10m", "b"]).stdout;
-    for (flags, is_shorter) in [(&[][..], false), (&["--ttl", "1m"], true)] {
-        assert_eq!(world.finish(&[&["renew", "b", "--owner", owner.trim_end()], flags].concat()).code, 0);
+    let shown = format!("{} {}", world.who("b"), world.finish(&["who", "b"]).stdout);
+    assert!(!shown.contains("fencepost.renewal"), "{shown}");
+    for (flags, is_shorter) in [(&[][..], false), (&["--ttl", "1h"], false), (&["--ttl", "1m"], true)] {
+        let renewed = world.finish(&[&["renew", "b", "--owner", owner.trim_end()], flags].concat()).with_code(0);
+        assert!(!renewed.stderr.contains("the lease"), "{}", renewed.stderr);
         assert_eq!(left("b") <= 60_000, is_shorter, "{flags:?}");
     }
 }

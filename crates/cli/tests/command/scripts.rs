@@ -200,6 +200,7 @@ fn the_lock_outlasts_every_form_of_the_call_or_is_refused() {
         };
         let bare = script("");
         assert!(bare.stdout == "\n" && bare.stderr.contains("add `--for-pid $$`"), "{form}: {}", bare.stderr);
+        assert!(!bare.stderr.contains("--no-keep"), "a directory refuses that flag: {}", bare.stderr);
         script("--for-pid $$").with_code(75);
         world.await_free("a");
     }

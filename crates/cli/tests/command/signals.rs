@@ -1,6 +1,6 @@
 use rustix::process::Signal;
 
-use crate::world::{Running, World, finish, is_alive};
+use crate::world::{Finished, Running, World, finish, is_alive};
 
 const SIGNALS: [Signal; 4] = [Signal::TERM, Signal::INT, Signal::HUP, Signal::USR1];
 
@@ -94,4 +94,66 @@ fn a_signal_that_nohup_made_ignored_stays_ignored() {
     assert!(is_alive(running.pid()));
     drop(writer); // the command's `read` ends, and the command exits with 6
     assert_eq!(running.ended().code, 6);
+}
+
+/// Runs a script that survives HUP, with `worker` in the background. Sends HUP once the worker is ready, and then ends
+/// the worker's input.
+fn hang_up_on(world: &World, subcommand: &[&str], worker: &str) -> Finished {
+    let worker = format!("sh -c '{worker}; echo ready; read line; true'");
+    let script = format!("trap 'echo trapped' HUP; exec 3<&0; {worker} <&3 & until wait; do :; done");
+    let (input, writer) = std::io::pipe().unwrap();
+    let mut running =
+        Running::of(world.command(&[subcommand, &["a", "--", "sh", "-c", &script]].concat()).stdin(input));
+    assert_eq!(running.line(), "ready");
+    running.signal(Signal::HUP);
+    assert_eq!(running.line(), "trapped");
+    drop(writer);
+    running.ended()
+}
+
+#[test]
+fn work_that_a_forwarded_signal_kills_is_no_success_though_its_shell_survives() {
+    let world = World::new();
+    for subcommand in [["run", "--record"], ["once", "--fingerprint=same"]] {
+        let stderr = hang_up_on(&world, &subcommand, "true").with_code(129).stderr;
+        assert!(stderr.contains("had killed its program sh"), "{stderr}");
+    }
+    world.finish(&["jobs", "--check"]).with_code(79);
+    assert_eq!(world.finish(&["once", "--fingerprint=same", "a", "--", "echo", "again"]).stdout, "again\n");
+}
+
+#[test]
+fn a_forwarded_signal_that_kills_no_work_fails_nothing() {
+    let world = World::new();
+    hang_up_on(&world, &["run"], "trap : HUP").with_code(0);
+    hang_up_on(&world, &["run"], "trap \"\" HUP").with_code(0);
+    hang_up_on(&world, &["run", "--signal-main-only"], "true").with_code(0);
+}
+
+/// The signal races with the start of `sleep`, whose process is a copy of the shell at first.
+#[test]
+fn a_sleep_that_a_forwarded_signal_kills_is_no_work() {
+    let world = World::new();
+    for _ in 0..50 {
+        let mut running = world.run(&["--grace=100ms"], "a", "trap 'exit 0' TERM; echo ready; sleep 1000 & wait");
+        assert_eq!(running.line(), "ready");
+        running.signal(Signal::TERM);
+        let stderr = running.ended().stderr;
+        assert!(!stderr.contains("had killed"), "{stderr}");
+    }
+}
+
+#[test]
+fn work_that_a_forwarded_signal_kills_includes_tail_unless_it_follows_a_file() {
+    let world = World::new();
+    let started = "until grep -aq ^tail /proc/$!/cmdline; do :; done";
+    for (arguments, code) in [("-f /dev/null", 0), ("-qF /dev/null", 0), ("--follow /dev/null", 0), ("-n +2 <&3", 143)]
+    {
+        let script = format!("trap 'exit 0' TERM; exec 3<&0; tail {arguments} & {started}; echo ready; wait");
+        let (input, _writer) = std::io::pipe().unwrap();
+        let mut running = Running::of(world.command(&["run", "a", "--", "sh", "-c", &script]).stdin(input));
+        assert_eq!(running.line(), "ready");
+        running.signal(Signal::TERM);
+        running.ended().with_code(code);
+    }
 }

@@ -6,7 +6,10 @@ use fencepost::{Attempt, Efficiency, Locks, any::AnyLease};
 use crate::{
     acquiring::{long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::{Global, LeaseFlags, Wanted},
-    output::exit::{self, Ending},
+    output::{
+        display::MANUAL_RENEWAL,
+        exit::{self, Ending},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -47,7 +50,7 @@ impl Acquire {
         let refusal = match self.for_pid {
             None if !self.detach && !self.no_keep => Some(
                 "`acquire` needs to know how long to hold the lock; add `--for-pid $$` to hold it until your script \
-                 ends, or --detach or --no-keep if another process will release it",
+                 ends, or `--detach` if another process will release it",
             ),
             // A shell can replace itself with the last command of `sh -c`.
             Some(pid) if u32::try_from(pid) == Ok(std::process::id()) => Some(
@@ -67,7 +70,13 @@ pub(super) async fn attempt(
     wait_timeout: WaitTimeout,
 ) -> Result<AnyLease, Ending> {
     let wanted = &args.wanted;
-    let acquiring = request::acquire(global, locks, wanted, &args.lease_flags, wait_timeout);
+    let mut lease_flags = args.lease_flags.clone();
+    if args.no_keep {
+        let (key, value) = MANUAL_RENEWAL;
+        lease_flags.labels.push((key.to_owned(), value.to_owned()));
+    }
+
+    let acquiring = request::acquire(global, locks, wanted, &lease_flags, wait_timeout);
     let ending = match LongWait::new(global, locks, &wanted.names).beside(acquiring).await {
         Ok(Attempt::Acquired(held)) => return Ok(held),
         Ok(Attempt::Busy(busy)) => Ending::busy(&wanted.names, wanted.mode(), &busy, exit::BUSY),

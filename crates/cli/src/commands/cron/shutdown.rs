@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use fencepost::clock::{self, BootClock, wall_unix_ms};
+use fencepost::{
+    clock::{self, BootClock, wall_unix_ms},
+    scheduler::TickTurn,
+};
 use tracing::Level;
 
 use super::{crontab::Entry, host::Host};
 use crate::running::{background::Programs, supervisor::Supervisor};
 
-/// How long a stopped run and the start of its next attempt may take. A later tick would take that attempt's place.
-const HAND_OVER_MS: u64 = 30_000;
 const READ_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
@@ -35,7 +36,7 @@ async fn would_be_repeated(host: &Host<'_>, entry: &Entry, tick_unix_ms: u64) ->
     let now = wall_unix_ms(&BootClock);
     let current = host.compared.borrow().entries.get(&entry.launch.name).cloned();
     let is_repeatable = current.is_some_and(|current| current.attempts() > 1 && current.has_schedule_of(entry));
-    let is_latest_tick = entry.schedule.next_tick(tick_unix_ms) > Some(now + HAND_OVER_MS);
+    let is_latest_tick = entry.schedule.next_tick(tick_unix_ms) > Some(now + TickTurn::HAND_OVER.as_millis() as u64);
     if entry.attempts() == 1 || !is_repeatable || !is_latest_tick {
         return false;
     }

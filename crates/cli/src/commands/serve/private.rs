@@ -20,14 +20,16 @@ use std::{
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
     pin::pin,
+    sync::Arc,
     time::Duration,
 };
 
 use fencepost::{
+    Locks, SkippingClock,
     clock::{self, BootClock},
     lock::Owner,
 };
-use fencepost_serve::{AtEnd, Config, Listen, Service};
+use fencepost_serve::{AtEnd, Config, Listen, Private, Service};
 
 use super::refused;
 use crate::{
@@ -55,14 +57,15 @@ enum Instruction {
 }
 
 /// Prints the address on stdout, and serves until stdin closes. The caller has blocked the signals.
-pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending, Ending> {
+pub(super) async fn serve(global: &Global, mut config: Config, metric_groups: &[String]) -> Result<Ending, Ending> {
     // Java starts the program of its jar through a file descriptor, whose number would be the name in `top`.
     let _ = os::set_process_name(c"fencepost");
     let parent = Parent::find();
     let mut parent_ends =
         pin!(async { tokio::task::spawn_blocking(read_until_end).await.unwrap_or(Instruction::Keep) });
+    let test_clock = global.is_memory_store()?.then(SkippingClock::default);
     let locks = tokio::select! {
-        locks = connection::open_for_private_service(global, OPEN_WITHIN) => locks?,
+        locks = open(global, metric_groups, test_clock.clone()) => locks?,
         _ = &mut parent_ends => return Ok(Ending::done()),
     };
 
@@ -72,6 +75,7 @@ pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending,
     // Each process of an application has such a service, and nobody opens its live page, so it keeps no history of
     // changes.
     config.remembers_changes = false;
+    config.private = Some(Private { test_clock });
 
     let service = Service::bind(locks, config).await.map_err(refused)?;
     stdout::hand_over(&format!("{}\n", service.address()))?;
@@ -85,6 +89,13 @@ pub(super) async fn serve(global: &Global, mut config: Config) -> Result<Ending,
     };
     service.run_for_parent(stop).await;
     Ok(Ending::done())
+}
+
+async fn open(global: &Global, metric_groups: &[String], test_clock: Option<SkippingClock>) -> Result<Locks, Ending> {
+    let url = global.store()?;
+    let clock = test_clock.map_or_else(BootClock::shared, |clock| Arc::new(clock));
+    let builder = connection::builder(global, &url, global.namespace()?).clock(clock).wait(OPEN_WITHIN);
+    Ok(builder.metric_groups(metric_groups).with_lease_metrics_in_parent().open().await?)
 }
 
 /// Waits until the parent's descendants have certainly ended, or until its leases have expired.

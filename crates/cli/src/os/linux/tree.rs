@@ -18,6 +18,9 @@ use rustix::{
 
 use crate::os::{self, Change, group_of};
 
+/// `PF_FORKNOEXEC` among the flags of a process, which ps(1) shows as 1.
+const FORKED_WITHOUT_EXEC: u32 = 0x40;
+
 /// The processes of a command.
 pub(crate) struct Tree {
     spared: &'static [&'static str],
@@ -136,6 +139,26 @@ pub(crate) fn is_out_of_sight() -> bool {
     fs::read_link("/proc/self").is_ok_and(|own| own != Path::new(&std::process::id().to_string()))
 }
 
+/// The program of the process, if it neither catches, ignores nor blocks `signal`. `None` also between a fork and its
+/// `exec`, when the process still has its parent's name.
+pub(crate) fn program_unprepared_for(process: Pid, signal: Signal) -> Option<String> {
+    stat(process).filter(|stat| !stat.is_fresh_fork)?;
+    let status = fs::read(format!("/proc/{}/status", process.as_raw_pid())).unwrap_or_default();
+    let status = String::from_utf8_lossy(&status);
+    let lacks_signal = |field: &str| {
+        let digits = status.lines().find_map(|line| line.strip_prefix(field));
+        let mask = digits.and_then(|digits| u128::from_str_radix(digits.trim(), 16).ok());
+        mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 0)
+    };
+    ["SigCgt:", "SigIgn:", "SigBlk:"].into_iter().all(lacks_signal).then(|| program_of(process))?
+}
+
+/// The command line of the process, which is empty if the system does not show it.
+pub(crate) fn arguments_of(process: Pid) -> Vec<String> {
+    let line = fs::read(format!("/proc/{}/cmdline", process.as_raw_pid())).unwrap_or_default();
+    String::from_utf8_lossy(&line).split_terminator('\0').map(str::to_owned).collect()
+}
+
 /// The other children of the process that started this one.
 pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
     let children = rustix::process::getppid().map(|parent| Families::now().children_of(parent));
@@ -198,6 +221,8 @@ fn listed_children_of(pid: Pid) -> Vec<Pid> {
 
 pub(super) struct Stat {
     pub(super) has_ended: bool,
+    /// Whether it has neither called `exec`, nor used a tick of CPU time, nor gone to sleep as a subshell does.
+    is_fresh_fork: bool,
     pub(super) parent: Option<Pid>,
     #[cfg_attr(not(feature = "serve"), expect(dead_code, reason = "only the service reads it"))]
     pub(super) session: i32,
@@ -224,11 +249,14 @@ pub(super) fn stat(pid: Pid) -> Option<Stat> {
     let state = fields.next()?;
     let parent = fields.next()?;
     let session = fields.nth(1)?.parse().ok()?;
-    let threads = fields.nth(13)?;
+    let flags: u32 = fields.nth(2)?.parse().ok()?;
+    let user_ticks = fields.nth(4)?;
+    let threads = fields.nth(5)?;
     let started = fields.nth(1)?.parse().ok()?;
     // The state is that of the first thread. Another one can still run, or hang in the kernel.
     let has_ended = matches!(state, "Z" | "X") && matches!(threads, "0" | "1");
-    Some(Stat { has_ended, parent: pid_from(parent), session, started })
+    let is_fresh_fork = flags & FORKED_WITHOUT_EXEC != 0 && user_ticks == "0" && state != "S";
+    Some(Stat { has_ended, is_fresh_fork, parent: pid_from(parent), session, started })
 }
 
 fn program_of(process: Pid) -> Option<String> {

@@ -7,19 +7,27 @@ use std::{
         unix::net::UnixStream,
     },
     sync::{
-        Arc, OnceLock,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering::SeqCst},
     },
 };
 
 use nix::sys::signal::{SigSet, Signal};
-use signal_hook::low_level::{emulate_default_handler, pipe};
+use signal_hook::{
+    SigId,
+    low_level::{emulate_default_handler, pipe, unregister},
+};
 
 use super::tree;
 use crate::os::{Caught, fork, terminal::Terminal};
 
-/// Each watched signal, and whether it is pending.
-static WATCHED: OnceLock<Vec<(Signal, Arc<AtomicBool>)>> = OnceLock::new();
+struct Watched {
+    signal: Signal,
+    is_pending: Arc<AtomicBool>,
+    actions: [SigId; 2],
+}
+
+static WATCHED: Mutex<Vec<Watched>> = Mutex::new(Vec::new());
 
 const OF_TERMINALS: [Signal; 4] = [Signal::SIGINT, Signal::SIGQUIT, Signal::SIGTSTP, Signal::SIGWINCH];
 
@@ -27,15 +35,21 @@ pub(crate) fn beyond_posix() -> impl Iterator<Item = i32> {
     std::iter::empty()
 }
 
+/// Replaces the earlier watch, such as the one that a guardian of `cron` inherits from the launcher.
 pub(crate) fn watch(signals: &SigSet) -> io::Result<OwnedFd> {
-    let flags = signals.iter().map(|signal| (signal, Arc::default())).collect();
-    WATCHED.set(flags).map_err(|_| io::Error::other("this process watches signals already"))?;
+    let mut watched = watched();
+    for action in watched.drain(..).flat_map(|earlier| earlier.actions) {
+        unregister(action);
+    }
+
     let (reader, writer) = UnixStream::pair()?;
     reader.set_nonblocking(true)?;
     writer.set_nonblocking(true)?;
-    for (signal, is_pending) in watched() {
-        signal_hook::flag::register(*signal as i32, Arc::clone(is_pending))?;
-        pipe::register(*signal as i32, writer.try_clone()?)?;
+    for signal in signals {
+        let is_pending = Arc::default();
+        let set_flag = signal_hook::flag::register(signal as i32, Arc::clone(&is_pending))?;
+        let wake_reader = pipe::register(signal as i32, writer.try_clone()?)?;
+        watched.push(Watched { signal, is_pending, actions: [set_flag, wake_reader] });
     }
     signals.thread_unblock()?;
     Ok(reader.into())
@@ -43,16 +57,16 @@ pub(crate) fn watch(signals: &SigSet) -> io::Result<OwnedFd> {
 
 pub(crate) fn take(watch: BorrowedFd<'_>) -> io::Result<Caught> {
     while let Ok(1..) = rustix::io::read(watch, &mut [0; 64]) {}
-    let (signal, _) =
-        watched().find(|(_, is_pending)| is_pending.swap(false, SeqCst)).ok_or(io::ErrorKind::WouldBlock)?;
+    let signal = watched().iter().find(|each| each.is_pending.swap(false, SeqCst)).map(|each| each.signal);
+    let signal = signal.ok_or(io::ErrorKind::WouldBlock)?;
     // POSIX does not report whether the terminal has sent a signal. For the foreground job, that is the likely sender.
     let by_key =
-        OF_TERMINALS.contains(signal) && Terminal::of_this_session().is_some_and(|terminal| terminal.is_ours());
-    Ok(Caught { number: *signal as i32, by_key })
+        OF_TERMINALS.contains(&signal) && Terminal::of_this_session().is_some_and(|terminal| terminal.is_ours());
+    Ok(Caught { number: signal as i32, by_key })
 }
 
 pub(crate) fn is_pending(signals: &SigSet) -> bool {
-    watched().any(|(signal, is_pending)| signals.contains(*signal) && is_pending.load(SeqCst))
+    watched().iter().any(|each| signals.contains(each.signal) && each.is_pending.load(SeqCst))
 }
 
 /// TSTP has a handler, so this uses STOP. The kernel obeys that even if nobody could continue this process.
@@ -68,6 +82,6 @@ pub(crate) fn die_of_interrupt() {
     }
 }
 
-fn watched() -> impl Iterator<Item = &'static (Signal, Arc<AtomicBool>)> {
-    WATCHED.get().into_iter().flatten()
+fn watched() -> MutexGuard<'static, Vec<Watched>> {
+    WATCHED.lock().unwrap_or_else(PoisonError::into_inner)
 }

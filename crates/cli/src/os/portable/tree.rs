@@ -180,6 +180,15 @@ pub(crate) fn is_out_of_sight() -> bool {
     false
 }
 
+/// POSIX doesn't show what another process does with a signal.
+pub(crate) fn program_unprepared_for(_process: Pid, _signal: Signal) -> Option<String> {
+    None
+}
+
+pub(crate) fn arguments_of(_process: Pid) -> Vec<String> {
+    Vec::new()
+}
+
 pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
     let children = list().into_iter().flatten().filter(|entry| entry.parent == getppid());
     children.map(|entry| entry.pid).filter(|pid| *pid != getpid())

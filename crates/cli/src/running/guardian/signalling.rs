@@ -8,15 +8,27 @@
 //!
 //! **KILL, TSTP and CONT are never limited to the main process.** KILL keeps the guarantee of the lease. The terminal
 //! stops a whole group, so the whole group has to be continued.
+//!
+//! **A forwarded signal that kills a program of the command fails the run.** A shell that traps the signal outlives its
+//! children, reaps them unseen, and can exit with 0. So the guardian looks beforehand for a program that has no handler.
+//! Rejected: failing after every signal, since HUP and USR1 are ordinary requests to programs that handle them;
+//! sparing TERM, since a loop that traps it to finish its item would lose that item, and still exit with 0.
 
 use rustix::process::{Pid, Signal};
 
 use super::{Guardian, plan::Step};
-use crate::os::{self, fork, tree};
+use crate::{
+    os::{self, fork, signals, tree},
+    running::{background::Kind, wire::Killed},
+};
 
 impl Guardian<'_> {
     pub(super) fn forward(&mut self, signal: i32) {
         let Some(signal) = fork::signal_of(signal) else { return };
+        if self.killed.is_none() {
+            self.killed = self.work_killed_by(signal);
+        }
+
         if self.signals_main_only() && ![Signal::TSTP, Signal::CONT].contains(&signal) {
             self.signal_main(signal);
         } else if let Some(group) = self.own_group() {
@@ -32,6 +44,23 @@ impl Guardian<'_> {
                 self.left_behind = reach;
             }
         }
+    }
+
+    /// A program other than the main process that will die when `signal` is forwarded.
+    fn work_killed_by(&mut self, signal: Signal) -> Option<Killed> {
+        if self.background.is_none() || self.signals_main_only() || !signals::is_fatal(signal.as_raw()) {
+            return None;
+        }
+        let groups = [self.job, os::group_of(self.command)];
+        self.tree.alive().into_iter().filter_map(Pid::from_raw).find_map(|pid| {
+            let is_reached = self.end.is_some() || groups.contains(&os::group_of(pid));
+            if !is_reached || pid == self.command || self.tripwire.is_shell(pid) {
+                return None;
+            }
+            let program = tree::program_unprepared_for(pid, signal)?;
+            let is_work = !only_waits(pid, &program) && Kind::of(pid, &program) == Some(Kind::Work);
+            is_work.then_some(Killed { signal: signal.as_raw(), program })
+        })
     }
 
     fn signals_main_only(&self) -> bool {
@@ -101,4 +130,13 @@ impl Guardian<'_> {
             self.left_behind = reach; // they got no TERM
         }
     }
+}
+
+/// Whether the process is one of those with which scripts wait for a signal, so that its death loses no work.
+fn only_waits(process: Pid, program: &str) -> bool {
+    let means_follow = |argument: &String| match argument.strip_prefix("--") {
+        Some(name) => name.starts_with("follow"),
+        None => argument.starts_with('-') && argument.contains(['f', 'F']),
+    };
+    program == "sleep" || program == "tail" && tree::arguments_of(process).iter().any(means_follow)
 }

@@ -5,8 +5,15 @@ use rustix::process::Signal;
 use super::{End, Outcome, Supervisor, job_control::RunsIn};
 use crate::{
     os::{Caught, signals},
-    output::exit::{self, Ending},
-    running::{background::Programs, guardian::Role, wire::Ended},
+    output::{
+        display,
+        exit::{self, Ending},
+    },
+    running::{
+        background::Programs,
+        guardian::Role,
+        wire::{Ended, Killed},
+    },
 };
 
 /// What the supervisor knows of the processes that a command has left behind.
@@ -75,8 +82,31 @@ impl Supervisor<'_> {
                 (Outcome { end: End::Stopped, stopped_because: Some(why.to_owned()), ..outcome }, ending)
             }
         };
-        let Ending { message, despite_quiet, .. } = outcome.ending;
-        Outcome { ending: Ending { despite_quiet, ..ending }.adding_any(message), ..outcome }
+        outcome.failing_with(ending)
+    }
+}
+
+impl Outcome {
+    /// Turns a success into a failure if a forwarded signal has `killed` a part of the work.
+    pub(super) fn unless_killed(self, killed: Option<Killed>) -> Self {
+        let Some(Killed { signal, program }) = killed else { return self };
+        let outcome = Self { has_unfinished_work: true, ..self };
+        if outcome.end != End::Code(0) {
+            return outcome;
+        }
+
+        let ending = Ending::interrupted(Caught { number: signal, by_key: false }).saying(format!(
+            "the command exited with 0, but a signal that fencepost forwarded had killed its program {}; check its \
+             work, and run it again if needed",
+            display::harmless(&program)
+        ));
+        Self { end: End::Code(ending.exit_code), cut_short: true, ..outcome }.failing_with(ending)
+    }
+
+    /// Replaces the ending, but keeps its message.
+    fn failing_with(self, ending: Ending) -> Self {
+        let Ending { message, despite_quiet, .. } = self.ending;
+        Self { ending: Ending { despite_quiet, ..ending }.adding_any(message), ..self }
     }
 }
 

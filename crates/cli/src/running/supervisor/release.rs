@@ -55,11 +55,24 @@ impl Supervisor<'_> {
             Release::AlreadyExpired => GONE,
             Release::HeldByOther => TAKEN,
         };
-        // The exit code would not tell, since the command itself can return 76.
-        if ending.outcome == "lost" || BootClock.now() >= self.unexplained_until.get() {
+        if BootClock.now() >= self.unexplained_until.get() {
             return ending;
         }
+        self.with_loss_after_the_end(ending, loss, note).await
+    }
 
+    /// Reports a `loss` that this process has learned of after the command's end, unless `ending` has one already. The
+    /// release then adds no second report.
+    pub(crate) async fn with_loss_after_the_end(&self, ending: Ending, loss: &str, note: Option<RunNote>) -> Ending {
+        // The exit code would not tell, since the command itself can return 76.
+        if ending.outcome == "lost" {
+            return ending;
+        }
+        if BootClock.now() >= self.unexplained_until.take() {
+            return ending.adding(loss);
+        }
+
+        let is_ignored = self.locked.command_flags.on_lost == OnLost::Ignore;
         if let Some(note) = note {
             if is_ignored { note } else { note.failing(Outcome::LeaseLost, exit::LOST) }.add(loss).await;
         }

@@ -8,6 +8,7 @@
 //! of the browser; a driver for browsers, which is larger than the test.
 
 pub(crate) mod files;
+mod introduction;
 pub(crate) mod markdown;
 pub(crate) mod page;
 mod table;

@@ -136,11 +136,10 @@ impl Subject {
     pub(crate) fn without_an_heir(self) -> Result<Expected, NotPlayed> {
         self.not_here(match self.store {
             Topology::File => "a directory has no server",
-            Topology::Postgres => "it has no standby here: see the second table",
+            Topology::Postgres => "it has no standby here",
             Topology::PostgresSession => "no standby knows a session, which ends with its server: see `restart`",
-            Topology::Etcd | Topology::ZooKeeper => "it has one server here: see the second table for three",
             Topology::Redis => "it has no replica here: see Redis Sentinel and Redis Cluster",
-            Topology::Mysql | Topology::Described(_) => "it has one server here",
+            Topology::Etcd | Topology::ZooKeeper | Topology::Mysql | Topology::Described(_) => "it has one server here",
             Topology::Redlock => "its servers are independent, without failover",
             _ => "it does not apply",
         })

@@ -30,7 +30,7 @@ const NOTES: [&str; 3] = [
      sentinels notice a crash after half a second, and etcd and ZooKeeper elect with the short timeouts that the \
      laboratory gives them. Of the five servers of the Redlock, which has no leader, one is killed.",
     "A pause of the holder does the same on every store whose leases end: the next one has the lock, and only a checked \
-     fence keeps the late write out. [guarantees.md](guarantees.md#kleppmann-pause) has that for each.",
+     fence keeps the late write out. The scenario `kleppmann-pause` shows that for each.",
 ];
 
 /// In the order of the table.

@@ -41,8 +41,8 @@ const NOTES: [&str; 2] = [
      that kill; a lock that was acknowledged before it is on the server that was promoted. Replicas are held behind with \
      CLIENT PAUSE, and what they were sent meanwhile dies with the master's connections.",
     "WAIT 1 loses what the replica confirmed that is not promoted, which is rare as long as both are equally far: \
-     [answered-by-the-other](guarantees.md#answered-by-the-other). min-replicas-to-write bounds for how long a master \
-     without replicas goes on granting, not what a crash loses.",
+     see `answered-by-the-other`. min-replicas-to-write bounds for how long a master without replicas goes on granting, \
+     not what a crash loses.",
 ];
 
 /// The load on the master during a trial.

@@ -2,8 +2,14 @@
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::table::{Row, apart, grouped, not_played, table, titles};
-use crate::{agent::Client, cell::Cell, subject::Subject, verdict::Verdict};
+use super::table::{Row, grouped, not_played, table, titles};
+use crate::{
+    agent::Client,
+    cell::Cell,
+    scenario::Scenario,
+    subject::{Subject, subjects},
+    verdict::Verdict,
+};
 
 const HEAD: &str = "\
 # Results of the fault laboratory
@@ -19,6 +25,27 @@ All stores are judged by the same rule. Your data stays right if the verdict is 
 even OK can include a wait that no lock could avoid. With OVERLAP, the data is at risk. After a DOUBLE-GRANT, it is safe
 only if the holders have different fences, so those results add either \"data safe\" or \"data at risk\".
 
+";
+
+const MATRIX: &str = "\
+## Matrix
+
+In these tables, a verdict in **bold** puts the data at risk. A dash means not tested, and the scenario or the list below
+the matrix says why.
+";
+
+const SPECIAL: &str = "
+### Failovers and special set-ups
+
+This table has the scenarios that need replicas, several servers or a lock that never expires. It also has the variants
+of each store, which run only where they differ from it. Those with `CLOCK_MONOTONIC`, `INCR` or an advisory lock are
+not Fencepost, but common mistakes. The laboratory tests no failover on MariaDB, Deno KV, Kubernetes, S3 or Azure.
+";
+
+const OTHER_CLIENTS: &str = "
+### Other clients
+
+These run for comparison, in the scenarios where the client's design matters.
 ";
 
 const SCENARIOS: &str = "\
@@ -54,22 +81,32 @@ fn verdicts(text: &mut String) {
 }
 
 fn matrix(text: &mut String, cells: &[Cell]) {
-    line(text, "## Matrix\n\nA dash means not tested.\n");
-    let general = cells.iter().filter(|cell| cell.subject.everywhere());
+    let general = cells.iter().filter(|cell| is_general(cell));
+    line(text, MATRIX);
     one_matrix(text, general.clone().filter(|cell| cell.subject.client == Client::Library));
-    line(text, "\n### Replicas, poolers and clock fences\n");
-    sparse_matrix(text, cells.iter().filter(|cell| !cell.subject.everywhere()));
-    line(text, "\n### Other clients\n");
-    one_matrix(text, general.filter(|cell| cell.subject.client != Client::Library));
-    line(
-        text,
-        "\n### Omitted combinations\n\nThese reasons apply to several scenarios. Each scenario lists its own.\n",
-    );
-    let (columns, rows) = table(cells.iter());
-    for (why, on) in apart(&columns).into_iter().chain(common(&columns, &rows)) {
+
+    line(text, "\nThese reasons for a dash apply to several scenarios:\n");
+    let (columns, rows) = table(general.clone());
+    for (why, on) in common(&columns, &rows) {
         line(text, &format!("- {}: {why}", titles(&on)));
     }
+
+    line(text, SPECIAL);
+    sparse_matrix(text, cells.iter().filter(|cell| !is_general(cell)));
+    line(text, OTHER_CLIENTS);
+    one_matrix(text, general.filter(|cell| cell.subject.client != Client::Library));
     line(text, "");
+}
+
+/// Whether a cell belongs in a full matrix, because neither its row nor its column would be mostly dashes.
+fn is_general(cell: &Cell) -> bool {
+    cell.subject.everywhere() && concerns_many_stores(cell.scenario)
+}
+
+/// A failover concerns at most two columns of the matrix, Sentinel and Cluster, so "many" begins above that.
+fn concerns_many_stores(scenario: &dyn Scenario) -> bool {
+    let stores = subjects().into_iter().filter(|on| on.everywhere() && on.client == Client::Library);
+    stores.filter(|on| scenario.expects(*on).is_ok()).count() > 2
 }
 
 /// The reasons for which several scenarios are not tested on a subject.
@@ -84,14 +121,19 @@ fn common(columns: &[Subject], rows: &[Row<'_>]) -> Vec<(&'static str, Vec<Subje
     grouped(again.map(|(_, one)| *one))
 }
 
+/// A row for each scenario. Subjects with the same results share a column.
 fn one_matrix<'a>(text: &mut String, cells: impl Iterator<Item = &'a Cell> + Clone) {
-    let (columns, rows) = table(cells);
-    let heads: Vec<_> = columns.iter().map(|on| on.title()).collect();
+    let (subjects, rows) = table(cells);
+    let entries = |column: usize| -> Vec<String> {
+        rows.iter().map(|(_, row)| row.get(&column).map_or_else(|| "–".to_owned(), |cell| entry(cell))).collect()
+    };
+    let columns = grouped(subjects.iter().enumerate().map(|(column, subject)| (entries(column), *subject)));
+
+    let heads: Vec<_> = columns.iter().map(|(_, on)| titles(on)).collect();
     line(text, &format!("| scenario | {} |", heads.join(" | ")));
     line(text, &format!("|---|{}", "---|".repeat(columns.len())));
-    for (name, row) in &rows {
-        let of = |column| row.get(&column).map_or_else(|| "–".to_owned(), |cell| result(cell));
-        let cells: Vec<_> = (0..columns.len()).map(of).collect();
+    for (number, (name, _)) in rows.iter().enumerate() {
+        let cells: Vec<_> = columns.iter().map(|(entries, _)| entries[number].as_str()).collect();
         line(text, &format!("| [{name}](#{name}) | {} |", cells.join(" | ")));
     }
 }
@@ -103,12 +145,20 @@ fn sparse_matrix<'a>(text: &mut String, cells: impl Iterator<Item = &'a Cell> + 
     for (column, subject) in columns.iter().enumerate() {
         let mut links: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for (name, cell) in rows.iter().filter_map(|(name, row)| Some((name, row.get(&column)?))) {
-            links.entry((cell.verdict(), result(cell))).or_default().push(format!("[{name}](#{name})"));
+            links.entry((cell.verdict(), entry(cell))).or_default().push(format!("[{name}](#{name})"));
         }
         for ((_, result), links) in links {
             line(text, &format!("| {} | {result} | {} |", subject.title(), links.join(", ")));
         }
     }
+}
+
+/// A cell's verdict in a table, in bold if the data is at risk.
+fn entry(cell: &Cell) -> String {
+    let verdict = cell.verdict();
+    let has_two_holders = matches!(verdict, Verdict::Overlap | Verdict::DoubleGrant);
+    let is_protected = cell.as_expected() && cell.scenario.protects_data(cell.subject);
+    if has_two_holders && !is_protected { format!("**{verdict}**") } else { verdict.to_string() }
 }
 
 fn result(cell: &Cell) -> String {
@@ -117,11 +167,12 @@ fn result(cell: &Cell) -> String {
 
 fn scenarios(text: &mut String, cells: &[Cell]) {
     line(text, SCENARIOS);
-    let (columns, rows) = table(cells.iter());
-    let common = common(&columns, &rows);
+    let (columns, matrix) = table(cells.iter().filter(|cell| is_general(cell)));
+    let common = common(&columns, &matrix);
     let said_above =
         |why: &str, on: &Subject| common.iter().any(|(reason, subjects)| *reason == why && subjects.contains(on));
 
+    let (_, rows) = table(cells.iter());
     for (name, row) in &rows {
         let Some(cell) = row.values().next() else { continue };
         let about = cell.scenario.about();
@@ -150,7 +201,8 @@ fn scenarios(text: &mut String, cells: &[Cell]) {
             line(text, &format!("- **{verdict}**{on}: {because}"));
         }
 
-        for (why, mut on) in not_played(cell.scenario, &columns) {
+        let dashes = if concerns_many_stores(cell.scenario) { not_played(cell.scenario, &columns) } else { Vec::new() };
+        for (why, mut on) in dashes {
             on.retain(|subject| !said_above(why, subject));
             match on.len() {
                 0 => {}

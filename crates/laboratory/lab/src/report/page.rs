@@ -1,14 +1,20 @@
 //! The HTML page.
 
-use fencepost_history::{Event, Finding, Findings, History, Measures, Recorded};
+use fencepost_history::{Event, Finding, Findings, History, Measures, Options, Recorded};
 use fencepost_workload::Violation;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{
+    introduction,
     table::{apart, not_played, table, titles},
     timeline,
 };
-use crate::{cell::Cell, judgement::Safety, subject::Subject, verdict::Verdict};
+use crate::{
+    cell::Cell,
+    judgement::{Judgement, Safety},
+    subject::Subject,
+    verdict::Verdict,
+};
 
 const STYLE: &str = include_str!("style.css");
 
@@ -30,7 +36,9 @@ pub fn page(cells: &[Cell]) -> String {
                     "These scenarios ran on real servers with real processes. "
                     (cells.len()) @if cells.len() == 1 { " result, " } @else { " results, " }
                     @if unexpected == 0 { "all as expected." } @else { strong { (unexpected) " not as expected." } }
+                    " Damage counts as expected where a client is known to have no protection against the fault."
                 }
+                (introduction::terms())
             }
             main {
                 section aria-labelledby="matrix" {
@@ -73,8 +81,7 @@ pub fn history(title: &str, history: &History, findings: &Findings, verdict: Ver
                             @if findings.list.is_empty() { "from the beginning." } @else { "around the first finding." }
                         }
                     }
-                    (scrolled("What happened", &timeline::drawing(history, shown)))
-                    (timeline::legend())
+                    (figure("What happened", history, shown))
                     (drawing_key())
                 }
                 section aria-labelledby="findings" {
@@ -103,8 +110,7 @@ pub(crate) fn storm(title: &str, history: &History, violations: &[Violation]) ->
             header { h1 { "A storm" } p { code { (title) } } }
             main {
                 h2 { @if violations.is_empty() { "The first events" } @else { "Around the first violation" } }
-                (scrolled("What happened", &timeline::drawing(history, shown)))
-                (timeline::legend())
+                (figure("What happened", history, shown))
                 h2 { "Violations: " (violations.len()) }
                 ul.findings { @for violation in violations.iter().take(MAX_FOUND) { li { (violation.message) } } }
             }
@@ -155,6 +161,22 @@ fn scrolled(label: &str, what: &Markup) -> Markup {
     html! { div.scroll tabindex="0" role="region" aria-label=(label) { (what) } }
 }
 
+/// A drawing, after the legend of its marks.
+fn figure(label: &str, history: &History, events: &[Recorded]) -> Markup {
+    let drawing = timeline::drawing(history, events);
+    html! {
+        (timeline::legend(&drawing))
+        p.sideways.always[timeline::is_wide(events)] { "Scroll the drawing sideways to see all of it →" }
+        (scrolled(label, &drawing))
+    }
+}
+
+/// The history of a scenario, with its clients in capitals, as its steps have them.
+fn with_capitals(events: &[Event]) -> History {
+    let capital = |name: String| if name.len() == 1 { name.to_ascii_uppercase() } else { name };
+    History::of(events.iter().cloned().map(|event| event.map(capital)))
+}
+
 fn matrix(cells: &[Cell]) -> Markup {
     let (columns, rows) = table(cells.iter());
     scrolled(
@@ -163,7 +185,7 @@ fn matrix(cells: &[Cell]) -> Markup {
             table {
                 thead { tr {
                     th scope="col" { "scenario" }
-                    @for on in &columns { th scope="col" { (on.title()) } }
+                    @for on in &columns { th scope="col" { (on.title()) span.client { (introduction::client_of(*on)) } } }
                 } }
                 tbody { @for (name, row) in &rows {
                     tr {
@@ -183,7 +205,7 @@ fn matrix(cells: &[Cell]) -> Markup {
 
 /// A history's drawing as a file of its own.
 pub fn picture(events: &[Event]) -> String {
-    let history = History::of(events.iter().cloned());
+    let history = with_capitals(events);
     let drawing = timeline::drawing(&history, history.events()).into_string();
     // The file uses the style of the page, so that it has the same colours in light and dark mode.
     let styled = format!("><style>{STYLE}svg {{ background: var(--card); }}</style>");
@@ -249,7 +271,6 @@ fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Markup {
             p.source { "Source: " (about.source) }
             @for cell in cells { (played(cell)) }
             @for (why, on) in not_played(first.scenario, columns) { p { "Not tested on " (titles(&on)) ": " (why) "." } }
-            (timeline::legend())
             p.up { a href="#matrix" { "Back to the matrix" } }
         }
     }
@@ -258,10 +279,13 @@ fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Markup {
 fn played(cell: &Cell) -> Markup {
     let Some(trial) = cell.most_telling() else { return html! {} };
     let as_expected = cell.trials.iter().filter(|trial| cell.expects(trial)).count();
+    let history = with_capitals(&trial.events);
+    // Judged again, so that the findings name the clients as the drawing does.
+    let Judgement { findings, .. } = Judgement::of(&history, &Options::default(), None);
 
     html! {
         article id=(anchor(cell)) {
-            h3 { (cell.subject.title()) " " span class=(class(trial.verdict)) { (trial.verdict.word()) } }
+            h3 { (introduction::client_of(cell.subject)) ": " (cell.subject.title()) " " span class=(class(trial.verdict)) { (trial.verdict.word()) } }
             @if trial.verdict.tells() { p { "Result: " (Safety::of(&trial.findings)) "." } }
             p {
                 @if cell.as_expected() { "As expected: " } @else { "Expected " (cell.expectation()) ", since " }
@@ -269,12 +293,12 @@ fn played(cell: &Cell) -> Markup {
                 @if cell.trials.len() > 1 { " " (as_expected) " of " (cell.trials.len()) " trials had the expected result." }
             }
             @if !trial.events.is_empty() {
-                @let history = History::of(trial.events.iter().cloned());
                 @let label = format!("What happened: {}", cell.subject.title());
-                (scrolled(&label, &timeline::drawing(&history, history.events())))
+                (figure(&label, &history, history.events()))
+                @if let Some(explanation) = introduction::late_holder(&findings) { p { (explanation) } }
             }
-            @if !trial.findings.list.is_empty() {
-                ul.findings { @for finding in &trial.findings.list { li { (finding.said) } } }
+            @if !findings.list.is_empty() {
+                ul.findings { @for finding in &findings.list { li { (finding.said) } } }
             } @else {
                 p { (trial.why) "." }
             }

@@ -12,8 +12,13 @@ use maud::{Markup, html};
 pub(super) use self::legend::legend;
 use self::{
     faults::Faults,
-    scene::{LANE, NARROWEST, Scene},
+    scene::{LANE, NARROWEST, Scene, width_for},
 };
+
+/// Whether the drawing of these events is wider than the page on any screen.
+pub(super) fn is_wide(events: &[Recorded]) -> bool {
+    width_for(events) > NARROWEST
+}
 
 /// An inline SVG, with a description for screen readers.
 pub(super) fn drawing(history: &History, events: &[Recorded]) -> Markup {

@@ -112,8 +112,8 @@ const ARRIVED: Duration = Duration::from_millis(20);
 pub(super) const KLEPPMANN_PAUSE: Script = Script {
     name: "kleppmann-pause",
     title: "Kleppmann's pause",
-    why: "No client can prevent this: it can be paused between its last check and its write. Only the resource can \
-          reject the write.",
+    why: "A client can be paused between its last check of the lock and its write, so that the write arrives when \
+          another client holds the lock. No client can prevent that. Only the resource can reject the write.",
     steps: &[
         "A takes the lock, reads, and checks its lease, which is valid",
         "A is paused (SIGSTOP) just before it sends its write",

@@ -106,13 +106,14 @@ class Browser:
             ],
         )
 
-    def press(self, key, code, text=""):
+    def press(self, key, code, text="", shift=False):
         for kind in ("keyDown", "keyUp"):
             self.ask(
                 "Input.dispatchKeyEvent",
                 type=kind,
                 key=key,
                 code=key,
+                modifiers=8 if shift else 0,
                 windowsVirtualKeyCode=code,
                 text=text if kind == "keyDown" else "",
             )

@@ -43,6 +43,29 @@ async fn a_parser_finds_nothing_wrong_with_it_and_each_thing_can_be_reached_by_k
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis"]
+async fn it_tells_a_newcomer_whose_result_each_is_and_which_write_did_the_damage() {
+    let on: Vec<_> = subjects().into_iter().filter(|on| ["redis", "redis/naive"].contains(&&*on.to_string())).collect();
+    let cells = cells(&[scenarios::named("kleppmann-pause").expect("it is known")], &on);
+    let page = page(&play(&plan(cells, CutBy::choose(Wish::Relays)), &mut |_| {}).await);
+    let mut rest = page.as_str();
+    for next in [
+        "<dfn>lease</dfn>",
+        "<dfn>fence</dfn>",
+        "<h3>Fencepost without fences: Redis ",
+        "class=\"key late\"",
+        "Scroll the drawing",
+        "class=\"late\"",
+        ">accepts the late write<",
+        "The bars don't overlap",
+        "a late operation of A",
+        "<h3>Not Fencepost, for comparison: Redis, naive client",
+    ] {
+        rest = rest.split_once(next).unwrap_or_else(|| panic!("{next} is missing, or comes too early: {page}")).1;
+    }
+}
+
 /// Text needs a contrast of 4.5 to 1: <https://www.w3.org/TR/WCAG21/#contrast-minimum>.
 #[test]
 fn its_colours_have_enough_contrast_in_light_and_in_dark() {

@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 /// A mark's class and its meaning.
 const MARKS: &[(&str, &str)] = &[
-    ("believes", "a client believes that it holds"),
+    ("believes", "a client believes that it holds the lock"),
     ("beside", "as a reader, after a downgrade"),
     ("holds", "the store guarantees its lock"),
     ("waits", "it waits"),
@@ -14,14 +14,16 @@ const MARKS: &[(&str, &str)] = &[
     ("clock", "a clock is moved"),
     ("dot", "a write, accepted"),
     ("ring", "a read"),
-    ("cross", "refused"),
+    ("cross", "a request, rejected"),
+    ("late", "a late request: another client has got the lock"),
 ];
 
-/// A line below a drawing.
-pub(crate) fn legend() -> Markup {
+/// Explains the marks that occur in the drawing.
+pub(crate) fn legend(drawing: &Markup) -> Markup {
+    let used = MARKS.iter().filter(|(class, _)| drawing.0.contains(&format!("class=\"{class}\"")));
     html! {
         ul.legend aria-label="What the marks mean" {
-            @for (class, meaning) in MARKS { li { span class={"key " (class)} {} (meaning) } }
+            @for (class, meaning) in used { li { span class={"key " (class)} {} (meaning) } }
         }
     }
 }

@@ -1,8 +1,8 @@
 //! The lane of the resource: accepted and rejected requests, in the colours of the clients.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
-use fencepost_history::{Name, Recorded, Timeline, What};
+use fencepost_history::{Kind, Name, Options, Recorded, Timeline, What, check};
 use maud::{Markup, html};
 
 use super::scene::{LANE, LEFT, Labels, Scene, cross, round, who};
@@ -16,6 +16,7 @@ impl Scene<'_> {
     pub(super) fn resource(&self, events: &[Recorded], timeline: &Timeline, top: f64) -> Markup {
         let y = top + LANE * self.lanes.len() as f64 + 20.0;
         let client = |grant: Name| timeline.holds.iter().find(|hold| hold.grant == grant).map(|hold| hold.by);
+        let late = self.late_lines();
         let mut last = [f64::NEG_INFINITY; LEVELS];
         let mut level_at = |x: f64| {
             let level = last.iter().position(|before| x - before >= APART).unwrap_or(LEVELS - 1);
@@ -27,8 +28,7 @@ impl Scene<'_> {
             text x="4" y=(round(y)) { "resource" }
             text.faint x="4" y=(round(y + 14.0)) { "writes, reads" }
             line.rule x1=(LEFT) x2=(self.width) y1=(round(y)) y2=(round(y)) {}
-            (self.rejections(events, timeline).drawn(y - 8.0))
-            @for Recorded { event, .. } in events {
+            @for Recorded { event, line } in events {
                 @let (operation, grant, taken) = match event.what {
                     What::Read { grant, taken, .. } => ("read", Some(grant), taken),
                     What::Write { grant, taken, .. } => ("write", Some(grant), taken),
@@ -38,19 +38,38 @@ impl Scene<'_> {
                     @let by = client(grant);
                     @let x = self.x(event.at);
                     @let y = y + 13.0 * level_at(x) as f64;
-                    g class=(who(by.and_then(|by| self.lanes.get(&by).copied()))) {
+                    @let lane = by.and_then(|by| self.lanes.get(&by).copied());
+                    g class=(who(lane)) {
+                        @if let Some(lane) = lane.filter(|_| late.contains(line)) {
+                            line.late x1=(x) x2=(x) y1=(round(top + LANE * lane as f64 + 18.0)) y2=(round(y)) {}
+                        }
                         @if !taken { path.cross d=(cross(x, y)) { (self.tooltip(operation, by, grant, taken)) } }
                         @else if operation == "write" { circle.dot cx=(x) cy=(round(y)) r="5" { (self.tooltip(operation, by, grant, taken)) } }
                         @else { circle.ring cx=(x) cy=(round(y)) r="3.5" { (self.tooltip(operation, by, grant, taken)) } }
                     }
                 }
             }
+            (self.outcomes(events, timeline, &late).drawn(y - 8.0))
         }
     }
 
-    /// Labels each rejection of a fence, and then the operation that had shown the resource a higher one.
-    fn rejections(&self, events: &[Recorded], timeline: &Timeline) -> Labels {
+    /// The lines of the history at which a client used the resource after another one had got the lock.
+    fn late_lines(&self) -> HashSet<u32> {
+        let findings = check(self.history, &Options::default());
+        let late = [Kind::StaleAccepted, Kind::LateAccepted, Kind::StaleRefused].map(|kind| findings.of(kind));
+        late.into_iter().flatten().filter_map(|finding| finding.lines.last().copied()).collect()
+    }
+
+    /// Labels each late write that was accepted and each rejection of a fence, and then the operation that had shown
+    /// the resource a higher one.
+    fn outcomes(&self, events: &[Recorded], timeline: &Timeline, late: &HashSet<u32>) -> Labels {
         let mut labels = Labels::default();
+        for Recorded { event, line } in events {
+            if matches!(event.what, What::Write { taken: true, .. }) && late.contains(line) {
+                labels.add(self, self.x(event.at), "accepts the late write".to_owned());
+            }
+        }
+
         let mut highest = HashMap::new();
         let mut causes = Vec::new();
         for Recorded { event, .. } in events {

@@ -57,7 +57,7 @@ impl<'a> Scene<'a> {
 
         let last = events.last().map_or(1, |last| last.event.at);
         let end = last.saturating_add((last - begin) / AFTER + 1);
-        let width = (LEFT + RIGHT + FOR_EACH_EVENT * events.len() as f64).clamp(NARROWEST, WIDEST);
+        let width = width_for(events);
         Self { history, begin, end, width, lanes: order.into_iter().zip(0..).collect(), locks: locks.len() }
     }
 
@@ -126,6 +126,10 @@ impl Labels {
     pub(super) fn drawn(&self, y: f64) -> Markup {
         html! { @for (x, label) in &self.0 { text.label x=(round(*x)) y=(round(y)) { (label) } } }
     }
+}
+
+pub(super) fn width_for(events: &[Recorded]) -> f64 {
+    (LEFT + RIGHT + FOR_EACH_EVENT * events.len() as f64).clamp(NARROWEST, WIDEST)
 }
 
 /// Formats a time that is given in microseconds.

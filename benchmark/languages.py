@@ -102,9 +102,6 @@ def free(server: Server, rounds: int) -> dict[str, str]:
         rows.append([language, "bare commands" if peer == "bare" else peer, our_ms, their_ms, *cells])
         if language == "Rust":
             quoted["rust-8-tasks"] = spread(divide(eight_tasks[ours], eight_tasks[theirs]))
-        if language in ("Node", "Java"):
-            quoted[f"{language.lower()}-cost"] = f"{our_ms:.2g} ms"
-            quoted[f"{language.lower()}-peer-cost"] = f"{their_ms:.2g} ms"
 
     quoted["java-cold-cost"] = f"{median(_cold_jvm_ms(server) for _ in range(COLD_STARTS)):.2g} ms"
     columns = ["language", "peer", "Fencepost, ms", "peer, ms", "1 task", "8 tasks", "64 tasks"]
@@ -199,9 +196,8 @@ def _contend(team: list[Worker], work_ms: int, pause_ms: int) -> tuple[float, li
 
 
 def held() -> dict[str, str]:
-    """Return the table of held locks, and the figures that the pages of the languages quote."""
+    """Return the table of held locks."""
     rows = []
-    quoted = {}
     for language, library, count in [
         ("Node", "fencepost", 1_000),
         ("Node", "fencepost", 10_000),
@@ -213,9 +209,7 @@ def held() -> dict[str, str]:
             megabytes = sum(map(_resident_bytes, worker.pids())) / 1e6
         title = f"{language}: {'Fencepost' if library == 'fencepost' else library}"
         rows.append([title, count, *(round(share, 1) for share in (client, service, redis)), round(megabytes)])
-        if library == "fencepost":
-            quoted[f"{language.lower()}-held-{count}"] = f"{cell(round(client + service))} %"
-    return {"held": table(["lock", "held", "client, %", "service, %", "Redis, %", "memory, MB"], rows), **quoted}
+    return {"held": table(["lock", "held", "client, %", "service, %", "Redis, %", "memory, MB"], rows)}
 
 
 def _hold(server: Server, worker: Worker, count: int) -> list[float]:

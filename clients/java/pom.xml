@@ -41,6 +41,8 @@
           <compilerArgs>
             <arg>-Xlint:all</arg>
             <arg>-Xdoclint:all,-missing</arg>
+            <!-- Otherwise the JVM generates classes at the first run of each "a" + b, which slows the first lock. -->
+            <arg>-XDstringConcat=inline</arg>
           </compilerArgs>
         </configuration>
       </plugin>

@@ -23,26 +23,6 @@ tests:
         exp_samples: [{ labels: 'ALERTS{alertname="FencepostJobRunsTooLong", alertstate="firing", name="report"}', value: 1 }]
       - { expr: ALERTS, eval_time: 50m }
 
-  - name: the alert about a generated name says that its line may have been edited
-    interval: 5m
-    input_series:
-      - { series: 'fencepost_job_overdue{name="echo-c7cc1a8e"}', values: "1 1" }
-      - { series: 'fencepost_job_overdue{name="export/day-20270102"}', values: "1 1" }
-    alert_rule_test:
-      - alertname: FencepostJobDidNotRun
-        eval_time: 5m
-        exp_alerts:
-          - exp_labels: { name: export/day-20270102 }
-            exp_annotations:
-              summary: export/day-20270102 is due, but no host has started it
-              description: "`fencepost jobs --check` has the details."
-          - exp_labels: { name: echo-c7cc1a8e }
-            exp_annotations:
-              summary: echo-c7cc1a8e is due, but no host has started it
-              description: >-
-                `fencepost jobs --check` has the details. The crontab line may have been edited, which renames the job.
-                If so, run `fencepost forget-job echo-c7cc1a8e`, and give the line a --name.
-
   - name: a tick in the future alerts
     interval: 5m
     input_series:

@@ -14,11 +14,7 @@ groups:
         for: 5m
         annotations:
           summary: "{{ $labels.name }} is due, but no host has started it"
-          description: >-
-            `fencepost jobs --check` has the details.
-            {{- if match "^[A-Za-z0-9_.+-]*-[0-9a-f]{8}$" $labels.name }}
-            The crontab line may have been edited, which renames the job.
-            If so, run `fencepost forget-job {{ $labels.name }}`, and give the line a --name.{{ end }}
+          description: "`fencepost jobs --check` has the details."
       - alert: FencepostJobRunsTooLong
         expr: max by (job, name) (fencepost_job_running_too_long) == 1
         for: 5m

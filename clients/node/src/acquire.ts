@@ -1,13 +1,13 @@
 // Waits for a lease. The service does the waiting, within one long request, and `waitFor` repeats that request after a
-// failure. An abort sends a second request to cancel the first, whose reply still tells whether the lock was granted.
+// failure. An abort cancels the request, whose reply still tells whether the lock was granted.
 
-import { randomUUID } from "node:crypto";
-import type { Activities } from "./activities.js";
+import { type Activities, forwardAbort, Stop } from "./activities.js";
+import type { Endpoint } from "./endpoint.js";
 import { FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { toSpan } from "./options.js";
 import { decideRetry, type Failure } from "./retry.js";
-import { backOff, pause, RETRY_MS } from "./stopwatch.js";
-import { type Endpoint, type Reply, TIMEOUT_MS } from "./transport.js";
+import { backOff } from "./stopwatch.js";
+import { type Reply, TIMEOUT_MS } from "./transport.js";
 
 /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
 const MAX_WAIT_MS = 600_000;
@@ -15,9 +15,6 @@ const MAX_WAIT_MS = 600_000;
 const MIN_WAIT_MS = 250;
 /** A request that fails after this time was waiting, and a proxy may have cut it for that. */
 const WAITED_MS = 1000;
-const CANCEL_REQUEST_TIMEOUT_MS = 1000;
-/** After a cancellation, the client awaits the reply for this long, to release a grant. */
-const CANCEL_TIMEOUT_MS = 5000;
 
 /** A request for a lease, and what to do with its reply. */
 export interface Acquisition<T> {
@@ -37,12 +34,26 @@ export interface Acquisition<T> {
 export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, callerSignal?: AbortSignal): Promise<T> {
   return new Promise((resolve, reject) => {
     callerSignal?.throwIfAborted();
-    const { signal, end } = acquisition.activities.begin(callerSignal);
-    signal.addEventListener("abort", () => reject(signal.reason));
-    waitFor(acquisition, waitMs, signal)
-      .then((result) => (signal.aborted ? acquisition.discard(result) : resolve(result)))
-      .catch(reject)
-      .finally(end);
+    acquisition.activities.checkOpen();
+    const stop = new Stop();
+    const abort = (reason: unknown) => {
+      reject(reason);
+      stop.abort(reason);
+    };
+    const unlist = acquisition.activities.add({ stop: abort });
+    const unlink = callerSignal && forwardAbort([callerSignal], { abort });
+    const finish = async () => {
+      try {
+        const result = await waitFor(acquisition, waitMs, stop);
+        if (stop.isStopped) await acquisition.discard(result);
+        else resolve(result);
+      } catch (error) {
+        reject(error);
+      }
+      unlink?.();
+      unlist();
+    };
+    void finish();
   });
 }
 
@@ -52,25 +63,27 @@ export function isLateGrant(error: unknown): boolean {
 }
 
 /** Repeats the request for as long as `decideRetry` says. */
-async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: AbortSignal): Promise<T> {
+async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, stop: Stop): Promise<T> {
   const { endpoint, operation } = acquisition;
   const { transport } = endpoint;
   const hasTimeout = waitMs !== Infinity;
-  const deadline = performance.now() + waitMs;
+  const { clock } = endpoint.service;
+  const now = () => performance.now() + (clock?.skippedMs ?? 0);
+  const deadline = now() + waitMs;
   let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
-  const remainingMs = () => Math.max(0, Math.min(deadline - performance.now(), waitMs - pausedMs));
+  const remainingMs = () => Math.max(0, Math.min(deadline - now(), waitMs - pausedMs));
   let wasQueued = false;
   let outage = { failures: 0, pauses: 0 };
 
   for (let leftMs = waitMs; ; leftMs = Math.max(remainingMs(), Math.min(waitMs, MIN_WAIT_MS))) {
-    const began = performance.now();
+    const began = now();
     try {
-      return await acquisition.accept(await request(acquisition, Math.min(leftMs, MAX_WAIT_MS), signal));
+      return await acquisition.accept(await request(acquisition, Math.min(leftMs, MAX_WAIT_MS), stop));
     } catch (error) {
-      if (!(error instanceof FencepostError)) throw error;
+      if (stop.isStopped || !(error instanceof FencepostError)) throw error;
       const failure: Failure = {
         code: error.code,
-        hasWaited: performance.now() - began >= WAITED_MS,
+        hasWaited: now() - began >= WAITED_MS,
         hadLongestWait: leftMs >= MAX_WAIT_MS,
         isLateGrant: isLateGrant(error),
       };
@@ -93,36 +106,13 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, signal: A
       if (!hasTimeout && (hasWaitedForStore || isFirstPause))
         warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
       if (retry === "rejoin") outage = { failures: 0, pauses: 0 };
-      if (retry === "pause") pausedMs += await backOff(outage.pauses++, remainingMs(), signal);
+      if (retry === "pause") pausedMs += await backOff(outage.pauses++, remainingMs(), stop.signal);
     }
   }
 }
 
-async function request(acquisition: Acquisition<unknown>, waitMs: number, signal: AbortSignal): Promise<Reply> {
+function request(acquisition: Acquisition<unknown>, waitMs: number, stop: Stop): Promise<Reply> {
   const { endpoint, operation, extraTimeMs = 0 } = acquisition;
   const fields = { wait: toSpan(waitMs), ...acquisition.fields };
-  const timeoutMs = waitMs + extraTimeMs + TIMEOUT_MS;
-  signal.throwIfAborted();
-  const { transport, service } = endpoint;
-  const id = randomUUID();
-  const answered = new AbortController();
-  let close = () => {};
-  // To close the connection at once would lose a grant that is on its way.
-  const cancel = async () => {
-    const timer = setTimeout(() => close(), CANCEL_TIMEOUT_MS);
-    answered.signal.addEventListener("abort", () => clearTimeout(timer));
-    // The cancellation can overtake its request, and a load balancer can send it to another service.
-    for (let pauseMs = 10; !answered.signal.aborted; pauseMs = Math.min(2 * pauseMs, RETRY_MS)) {
-      const cancellation = { path: "cancel", fields: { request: id }, timeoutMs: CANCEL_REQUEST_TIMEOUT_MS };
-      await transport.send(service, cancellation).catch(() => {});
-      await pause(pauseMs, answered.signal);
-    }
-  };
-  signal.addEventListener("abort", cancel);
-  try {
-    return await endpoint.post(operation, fields, { timeoutMs, id, onSent: (closeRequest) => (close = closeRequest) });
-  } finally {
-    signal.removeEventListener("abort", cancel);
-    if (signal.aborted) answered.abort(); // ends the loop in `cancel`
-  }
+  return endpoint.post(operation, fields, { timeoutMs: waitMs + extraTimeMs + TIMEOUT_MS, stop, needsProtocol: true });
 }

@@ -1,4 +1,5 @@
 import { type FencepostError, failure } from "./errors.js";
+import { IdTable } from "./id-table.js";
 
 /** Work that goes on for longer must not block `close`. */
 const CLOSE_TIMEOUT_MS = 10_000;
@@ -11,15 +12,41 @@ export interface Call {
 
 /** What `close` does with a call or a lease. */
 export interface Activity {
-  /** Called when `close` begins. */
-  stop(reason: FencepostError): void;
+  /** Called by each call of `close`. The client stays open until the first call's promise, if any, is fulfilled. */
+  drain?(reason: FencepostError): Promise<void> | undefined;
+  /** Called when the client begins to refuse calls. */
+  stop?(reason: FencepostError): void;
   /** Called if it has not ended when `close` stops waiting. */
   abandon?(): void;
+  /** Called when a test has moved the store's time or ended a lease. */
+  renew?(): Promise<void>;
+}
+
+/** Like an `AbortController` with one listener, which is far cheaper to create. */
+export class Stop {
+  isStopped = false;
+  reason: unknown;
+  onStop: (() => void) | undefined;
+  #aborter: AbortController | undefined;
+
+  get signal(): AbortSignal {
+    this.#aborter ??= new AbortController();
+    if (this.isStopped) this.#aborter.abort(this.reason);
+    return this.#aborter.signal;
+  }
+
+  abort(reason: unknown): void {
+    if (this.isStopped) return;
+    this.isStopped = true;
+    this.reason = reason;
+    this.#aborter?.abort(reason);
+    this.onStop?.();
+  }
 }
 
 /** The calls and leases of one client, so that `close` can stop them and await their end. */
 export class Activities {
-  readonly #open = new Set<Activity>();
+  readonly #open = new IdTable<Activity>();
   #isClosed = false;
   #onIdle: (() => void) | undefined;
 
@@ -30,19 +57,20 @@ export class Activities {
 
   /** Lists an activity until the returned function is called. */
   add(activity: Activity): () => void {
-    this.#open.add(activity);
+    const id = this.#open.add(activity);
     return () => {
-      this.#open.delete(activity);
+      this.#open.delete(id);
       if (this.#open.size === 0) this.#onIdle?.();
     };
   }
 
-  /** Lists a call. Its signal aborts with `signal`, and at `close`. */
+  /** Lists a call. Its signal aborts with `signal`, and as soon as `close` begins. */
   begin(signal: AbortSignal | undefined): Call {
     this.checkOpen();
     const either = new AbortController();
     const unlink = forwardAbort([signal], either);
-    const remove = this.add({ stop: (reason) => either.abort(reason) });
+    const abort = (reason: FencepostError) => void either.abort(reason);
+    const remove = this.add({ drain: abort, stop: abort });
     const end = () => {
       unlink();
       remove();
@@ -50,11 +78,22 @@ export class Activities {
     return { signal: either.signal, end };
   }
 
+  /** Renews all leases at once, so that their holders know of any loss. */
+  readonly renewAll = (): Promise<unknown> => Promise.all(this.#open.values().map((activity) => activity.renew?.()));
+
+  /** Tells the activities that `close` is being called. Returns what it has to wait for while the client is open. */
+  drain(reason = closed()): Promise<void>[] {
+    return this.#open.values().flatMap((activity) => activity.drain?.(reason) ?? []);
+  }
+
   /** Stops all activities, and waits for their end. Returns whether they have all ended. */
   async close(): Promise<boolean> {
-    this.#isClosed = true;
     const reason = closed();
-    for (const activity of [...this.#open]) activity.stop(reason);
+    const draining = this.drain(reason);
+    if (draining.length > 0) await Promise.all(draining);
+
+    this.#isClosed = true;
+    for (const activity of this.#open.values()) activity.stop?.(reason);
     if (this.#open.size === 0) return true;
     let timer: NodeJS.Timeout | undefined;
     await new Promise<void>((resolve) => {
@@ -62,7 +101,7 @@ export class Activities {
       timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
     });
     clearTimeout(timer);
-    const unfinished = [...this.#open];
+    const unfinished = this.#open.values();
     for (const activity of unfinished) activity.abandon?.();
     return unfinished.length === 0;
   }

@@ -1,14 +1,13 @@
 import { hostname } from "node:os";
-import { type Acquisition, acquire, isLateGrant } from "./acquire.js";
-import { Activities } from "./activities.js";
-import { BusyError, FencepostError, failure, warn } from "./errors.js";
-import { parseGrant } from "./grant.js";
-import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
-import { type Jsonified, parseExactly } from "./json.js";
-import { type Leadership, type Lease, RenewedLease, type Run } from "./lease.js";
-import { NestingCheck } from "./nesting.js";
+import { Endpoint } from "./endpoint.js";
+import { FencepostError, failure, type Holder, warn } from "./errors.js";
+import { type Database, FencedCall, type FencedWork } from "./fenced.js";
+import type { FencedRow } from "./fenced-row.js";
+import type { Jsonified } from "./json.js";
+import type { Leadership, Lease, RenewedLease, Run } from "./lease.js";
+import { Leasing } from "./leasing.js";
+import { runOnce } from "./once.js";
 import type {
-  AcquireOptions,
   CampaignOptions,
   ClientOptions,
   LeadOptions,
@@ -18,20 +17,21 @@ import type {
   ScheduleOptions,
   SeveralOptions,
 } from "./options.js";
-import { optionsOf, settingsOf, toFields } from "./options.js";
-import type { ReleaseOperation } from "./release.js";
+import { optionsOf, settingsOf } from "./options.js";
+import { holderOf, type Party } from "./problems.js";
 import { repeat } from "./repeat.js";
+import { runOnSchedule } from "./schedule.js";
 import { type Service, serviceAt } from "./service.js";
-import { type Several, SeveralLeases } from "./several.js";
+import { describeLocks, parseParts, type Several, SeveralLeases, sortedNames } from "./several.js";
 import { privateService } from "./sharing.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import { localTimeZone, Ticks } from "./ticks.js";
-import { Endpoint, type Reply, STORE_TIMEOUT_MS, TIMEOUT_MS, Transport } from "./transport.js";
-import { type OnlyWork, optionsAndWork, type Work } from "./work.js";
+import { type Testing, testingOf } from "./testing.js";
+import { type Reply, Transport } from "./transport.js";
+import type { Part } from "./watchdog-group.js";
+import { type OnlyWork, optionsAndWork, refuseWork, type Work } from "./work.js";
 
-// Beyond its wait timeout, `begin` of a job can wait for a tick that is this near, and for the retry pause.
-const TICK_DELAY_MS = 10_000;
-const DEFAULT_RETRY_PAUSE_MS = 10_000;
+/** The service may take several locks one by one, and each can need a few round trips to a distant store. */
+const EXTRA_MS_FOR_EACH_LOCK = 250;
 
 /** The current leader of an election, as `leader` reports it. */
 export interface Leader {
@@ -54,11 +54,8 @@ export interface Leader {
  */
 export class Fencepost implements AsyncDisposable {
   #transport: Transport;
-  readonly #label: string;
-  readonly #activities = new Activities();
-  readonly #nesting = new NestingCheck();
+  readonly #leasing: Leasing;
   #closed: Promise<void> | undefined;
-  #hasWarnedOfServiceDeath = false;
 
   /**
    * Connects to a store, such as `redis://10.0.0.5`, and returns a client for it. The client starts a private service,
@@ -68,13 +65,21 @@ export class Fencepost implements AsyncDisposable {
    * @throws UnavailableError if the store is still unreachable after `waitMs`.
    */
   static async open(store: string, options: OpenOptions = {}): Promise<Fencepost> {
-    options = settingsOf("Fencepost.open", options, ["namespace", "client", "program", "takeover", "waitMs"]);
+    options = settingsOf("Fencepost.open", options, [
+      "namespace",
+      "client",
+      "program",
+      "takeover",
+      "waitMs",
+      "metricGroups",
+    ]);
     const service = await privateServiceWithin(store, options);
     const locks = new Fencepost("http://localhost", { client: options.client });
     // The URL was only a placeholder. The service is listed twice, so that a request which meets it as it dies fails
     // over to its successor.
     locks.#transport = new Transport([service, service]);
-    locks.#transport.hasConnected = locks.#transport.isPrivate = true;
+    locks.#transport.hasConnected = true;
+    service.clock?.clients.add(locks.#leasing.activities.renewAll);
     return locks;
   }
 
@@ -86,7 +91,37 @@ export class Fencepost implements AsyncDisposable {
   constructor(url: string | URL | readonly (string | URL)[], options: ClientOptions = {}) {
     options = settingsOf("new Fencepost", options, ["token", "client", "agent"]);
     this.#transport = new Transport([url].flat().map((each) => serviceAt(each, options)));
-    this.#label = options.client ?? `${hostname()} pid ${process.pid}`;
+    this.#leasing = new Leasing(options.client ?? `${hostname()} pid ${process.pid}`);
+  }
+
+  /** The same call with default options. */
+  fenced<Db extends Database, T>(db: Db, rows: FencedRow | readonly FencedRow[], work: FencedWork<Db, T>): Promise<T>;
+  /**
+   * Takes the locks of `rows`, runs `work` in a PostgreSQL transaction, and commits only if no newer holder has reached
+   * any of those rows. Name each row that a lock protects, even if the work only reads it.
+   *
+   * The outcome is the database's. If the call returns, the work is committed, even if a lease has ended just afterwards.
+   * If it throws anything but a `CommitUnknownError`, nothing is committed.
+   *
+   * @throws BusyError if a lock is still busy after `waitMs`, or a paused holder still keeps a row locked.
+   * @throws StaleError if a lock was lost before the commit. You can repeat the call.
+   * @throws CommitUnknownError if the connection failed during the commit.
+   * @throws InvalidRequestError if `db` is already in a transaction, or a table is not strict.
+   */
+  fenced<Db extends Database, T>(
+    db: Db,
+    rows: FencedRow | readonly FencedRow[],
+    options: SeveralOptions,
+    work: FencedWork<Db, T>,
+  ): Promise<T>;
+  async fenced(
+    db: Database,
+    rows: FencedRow | readonly FencedRow[],
+    first: object,
+    second?: FencedWork<unknown, unknown>,
+  ): Promise<unknown> {
+    const call = new FencedCall(rows, first, second);
+    return call.run(db, () => this.#several(call.locks, call.options), this.#leasing.nesting);
   }
 
   /** The same call with default options. */
@@ -102,7 +137,7 @@ export class Fencepost implements AsyncDisposable {
   withLock<T>(name: string, options: LockOptions, work: Work<Lease, T>): Promise<T>;
   async withLock<T>(name: string, first: LockOptions, second?: Work<Lease, T>): Promise<T> {
     const [options, work] = optionsAndWork(first, second);
-    return (await this.#lock(name, options)).run(this.#nesting.holding([name], work));
+    return (await this.#lock(name, options)).run(this.#leasing.nesting.holding([name], work));
   }
 
   /**
@@ -112,7 +147,9 @@ export class Fencepost implements AsyncDisposable {
    *
    * @throws BusyError if somebody else still holds the lock after `waitMs`.
    */
-  async lock(name: string, options?: LockOptions): Promise<Lease> {
+  lock(name: string, options?: LockOptions): Promise<Lease>;
+  async lock(name: string, options?: LockOptions, work?: unknown): Promise<Lease> {
+    refuseWork("lock", "call withLock instead", options, work);
     return await this.#lock(name, optionsOf(options));
   }
 
@@ -120,18 +157,20 @@ export class Fencepost implements AsyncDisposable {
   withSeveral<T>(names: Iterable<string>, ...work: OnlyWork<SeveralOptions, Several, T>): Promise<T>;
   /**
    * Runs `work` while holding all the named locks, for example both accounts of a transfer. You get either all of them
-   * or none, and `waitMs` limits the whole wait. The client takes the locks in a fixed order, so two calls cannot
+   * or none, and `waitMs` limits the whole wait. The locks are taken in a fixed order, so two calls cannot
    * deadlock, however they list the names.
    */
   withSeveral<T>(names: Iterable<string>, options: SeveralOptions, work: Work<Several, T>): Promise<T>;
   async withSeveral<T>(names: Iterable<string>, first: SeveralOptions, second?: Work<Several, T>): Promise<T> {
     const [options, work] = optionsAndWork(first, second);
     const several = await this.#several(names, options);
-    return several.run(this.#nesting.holding(several.names, work));
+    return several.run(this.#leasing.nesting.holding(several.names, work));
   }
 
   /** Takes several locks as `withSeveral` does, and returns them for `await using` or a later `release()`. */
-  async several(names: Iterable<string>, options?: SeveralOptions): Promise<Several> {
+  several(names: Iterable<string>, options?: SeveralOptions): Promise<Several>;
+  async several(names: Iterable<string>, options?: SeveralOptions, work?: unknown): Promise<Several> {
+    refuseWork("several", "call withSeveral instead", options, work);
     return await this.#several(names, optionsOf(options));
   }
 
@@ -144,11 +183,13 @@ export class Fencepost implements AsyncDisposable {
   withLeadership<T>(name: string, options: CampaignOptions, work: Work<Leadership, T>): Promise<T>;
   async withLeadership<T>(name: string, first: CampaignOptions, second?: Work<Leadership, T>): Promise<T> {
     const [options, work] = optionsAndWork(first, second);
-    return (await this.#campaign(name, options)).run(this.#nesting.holding([name], work));
+    return (await this.#campaign(name, options)).run(this.#leasing.nesting.holding([name], work));
   }
 
   /** Waits until this candidate leads the election, and returns its lease. Release the lease to resign. */
-  async campaign(name: string, options?: CampaignOptions): Promise<Leadership> {
+  campaign(name: string, options?: CampaignOptions): Promise<Leadership>;
+  async campaign(name: string, options?: CampaignOptions, work?: unknown): Promise<Leadership> {
+    refuseWork("campaign", "call lead or withLeadership instead", options, work);
     return await this.#campaign(name, optionsOf(options));
   }
 
@@ -163,9 +204,9 @@ export class Fencepost implements AsyncDisposable {
   async lead(name: string, first: LeadOptions, second?: Work<Leadership, unknown>): Promise<void> {
     const [options, work] = optionsAndWork(first, second);
     const { onError, ...others } = options;
-    await repeat(name, options, this.#activities, async (signal) => {
+    await repeat(name, options, this.#leasing.activities, async (signal) => {
       const leadership = await this.#campaign(name, { ...others, signal });
-      return () => leadership.runUntil(signal, this.#nesting.holding([name], work)).then(() => "done");
+      return () => leadership.runUntil(signal, this.#leasing.nesting.holding([name], work)).then(() => "done");
     });
   }
 
@@ -174,7 +215,7 @@ export class Fencepost implements AsyncDisposable {
    * during an outage instead of returning a leader that may be out of date.
    */
   async leader(name: string): Promise<Leader | undefined> {
-    this.#activities.checkOpen();
+    this.#leasing.activities.checkOpen();
     const { body } = await new Endpoint(this.#transport, "elections", name).get();
     const leader = body.leader as { term_str: string; word: string } | null;
     return leader ? { term: BigInt(leader.term_str), value: leader.word } : undefined;
@@ -199,27 +240,15 @@ export class Fencepost implements AsyncDisposable {
   once<T>(key: string, options: OnceOptions, work: Work<Lease, T>): Promise<Jsonified<T>>;
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {
     const [options, work] = optionsAndWork(first, second);
-    const begun = await this.#beginOnce(key, options).catch((error) =>
-      error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error),
-    );
-    if (!(begun instanceof RenewedLease)) return (parseExactly(begun.text) as { result: Jsonified<T> }).result;
-    const holder = this.#nesting.holding([`once/${key}`], work);
-    // Only errors about the key or the store get an `httpStatus`, so the last `catch` must recognize that of the work.
-    // The work may also pass on the loss of this lease, which is about the key.
-    let errorOfWork: unknown;
-    const noteError = (error: unknown) => {
-      if (!begun.isOwnLoss(error)) errorOfWork = error;
-      return throwWithoutHttpStatus(error);
-    };
-    return begun
-      .run(async () => begun.keep<T>(await holder(begun).catch(noteError)))
-      .catch((error) => (error === errorOfWork ? Promise.reject(error) : throwWithHttpStatus(error)));
+    return await runOnce(this.#leasing, this.#transport, key, options, work);
   }
 
   /**
    * Runs `work` on a schedule. If several hosts make the same call, only one of them runs each tick, and runs never
-   * overlap. The job continues after failed runs and outages, so the call returns only when `signal` aborts. A run that
-   * this interrupts counts as failed, unless you set `succeedAfterStop`.
+   * overlap. The job continues after failed runs and outages, so the call returns only when `signal` aborts.
+   *
+   * A run that is in progress then finishes first, unless another attempt would repeat it. In that case its own
+   * `signal` aborts. A run that ends after either signal has aborted counts as failed, unless you set `succeedAfterStop`.
    *
    * @throws InvalidRequestError if the schedule or an option is wrong, or Spring or Quartz would read it differently.
    * @throws FencepostError with the code `mismatch` if you set no `timeZone`, and the job has a zone with other ticks.
@@ -231,41 +260,31 @@ export class Fencepost implements AsyncDisposable {
         "schedule needs the option cron and a function, as in schedule(name, { cron: '0 3 * * *' }, work)",
       );
     }
-    [options, work] = optionsAndWork(options, work);
-    const { onError, signal, waitMs, succeedAfterStop, ...others } = options;
-    const terms = options.timeZone ? others : { ...others, localTimeZone: localTimeZone() };
-    const endpoint = new Endpoint(this.#transport, "jobs", name);
-    const ticks = new Ticks(endpoint, toFields(terms), waitMs);
-    const accept = async (reply: Reply) => {
-      const { due, tick_unix_ms, attempt } = reply.body;
-      ticks.warnOnce("begin", reply.body.warning);
-      ticks.markHandled(Number(tick_unix_ms));
-      if (!due) return undefined;
-      const lease = await this.#hold(endpoint, reply, "finish");
-      return Object.assign(lease, { tick: new Date(Number(tick_unix_ms)), attempt: Number(attempt) });
-    };
-    const extraTimeMs = TICK_DELAY_MS + (options.retryPauseMs ?? DEFAULT_RETRY_PAUSE_MS);
-    await repeat(name, options, this.#activities, async (stop) => {
-      await ticks.untilDue(stop);
-      const begin = () => this.#acquire(endpoint, "begin", { ...terms, waitMs, signal: stop }, accept, extraTimeMs);
-      const run = await begin().catch((error) => {
-        if (error instanceof BusyError) ticks.markHandled();
-        // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
-        return isLateGrant(error) ? begin() : Promise.reject(error);
-      });
-      if (!run) return undefined;
-      return async () => {
-        const holder = this.#nesting.holding([name], work);
-        await run.runUntil(stop, holder, { succeedAfterStop }).finally(() => ticks.markRunEnded());
-        ticks.markRunSucceeded();
-        return "again";
-      };
-    });
+    await runOnSchedule(this.#leasing, this.#transport, name, ...optionsAndWork(options, work));
   }
 
   /**
-   * Closes this client. Waiting and later calls fail with the code `closed`. The signals of leaders and scheduled runs
-   * abort, and `lead` and `schedule` return.
+   * Returns who holds a lock, or an empty list if it is free. Use it for status pages and logs, but not to decide whether
+   * to work, because the answer can be out of date when it arrives. The lock of a key of `once` is called `once/KEY`.
+   */
+  async holders(name: string): Promise<Holder[]> {
+    this.#leasing.activities.checkOpen();
+    const { body } = await new Endpoint(this.#transport, "locks", name).get();
+    return (body.holders as Party[]).map(holderOf);
+  }
+
+  /**
+   * Lets a test move the store's time and end leases, so that it need not wait for a loss, a tick or an expiry.
+   *
+   * @throws FencepostError with the code `unsupported`, unless this client has opened a `memory:` store.
+   */
+  testing(): Testing {
+    return testingOf(this.#transport);
+  }
+
+  /**
+   * Closes this client. It first stops the leaders and the scheduled jobs, and waits for any run that no other attempt
+   * would repeat. Then waiting and later calls fail with the code `closed`.
    *
    * Whatever holds a lock gets 10 s to finish and release it, during which its lease is renewed. After that, the lease
    * reports a loss, and the lock is left to expire. So release your own leases before you call `close`. Only on a
@@ -274,7 +293,10 @@ export class Fencepost implements AsyncDisposable {
    * A private service ends with its last client. It is safe to call `close` more than once.
    */
   close(): Promise<void> {
-    this.#closed ??= this.#activities.close().then(async (isIdle) => {
+    // This call may come from the run that an earlier call is waiting for.
+    if (this.#closed) this.#leasing.activities.drain();
+    this.#closed ??= this.#leasing.activities.close().then(async (isIdle) => {
+      this.#transport.services[0]?.clock?.clients.delete(this.#leasing.activities.renewAll);
       const leases = isIdle ? "release" : "keep";
       await Promise.all([...new Set(this.#transport.services)].map((service) => service.close(leases)));
     });
@@ -285,60 +307,40 @@ export class Fencepost implements AsyncDisposable {
     return this.close();
   }
 
-  #several(names: Iterable<string>, options: SeveralOptions): Promise<SeveralLeases> {
-    return SeveralLeases.take(names, options, (name, rest) => this.#lock(name, rest));
+  async #several(given: Iterable<string>, options: SeveralOptions): Promise<SeveralLeases> {
+    const names = sortedNames(given);
+    return await SeveralLeases.take(names, options, {
+      all: (options) => this.#lockAll(names, options),
+      one: (name, options) => this.#lock(name, options),
+    });
   }
 
-  async #lock(name: string, options: LockOptions): Promise<RenewedLease> {
+  async #lockAll(names: readonly string[], options: SeveralOptions): Promise<{ lease: RenewedLease; parts: Part[] }> {
+    const endpoint = new Endpoint(this.#transport, "leases", describeLocks(names));
+    let parts: Part[] = [];
+    const accept = async (reply: Reply) => {
+      parts = parseParts(reply);
+      const leases = parts.map(({ identity }) => identity);
+      return await this.#leasing.start(endpoint, (parts[0] as Part).grant, "release", { leases }, parts);
+    };
+    const extraTimeMs = (names.length - 1) * EXTRA_MS_FOR_EACH_LOCK;
+    const lease = await this.#leasing.acquire(endpoint, "take", options, accept, extraTimeMs, names);
+    return { lease, parts };
+  }
+
+  #lock(name: string, options: LockOptions): Promise<RenewedLease> {
     const endpoint = new Endpoint(this.#transport, "locks", name);
-    return this.#acquire(endpoint, "take", options, (reply) => this.#hold(endpoint, reply, "release"));
+    return this.#leasing.acquire(endpoint, "take", options, (reply) => this.#leasing.hold(endpoint, reply, "release"));
   }
 
   async #campaign(name: string, options: CampaignOptions): Promise<RenewedLease & Leadership> {
     const endpoint = new Endpoint(this.#transport, "elections", name);
-    return this.#acquire(endpoint, "campaign", options, async (reply) => {
+    endpoint.service.meter?.enter(name);
+    return this.#leasing.acquire(endpoint, "campaign", options, async (reply) => {
       const term = String(reply.body.term_str);
-      const lease = await this.#hold(endpoint, reply, "resign", { term, word: options.value ?? "" });
+      const lease = await this.#leasing.hold(endpoint, reply, "resign", { term, word: options.value ?? "" });
       return Object.assign(lease, { term: BigInt(term) });
     });
-  }
-
-  /** Returns the lease for the work, or else the reply with its result. */
-  async #beginOnce(key: string, options: OnceOptions): Promise<RenewedLease | Reply> {
-    const endpoint = new Endpoint(this.#transport, "once", key);
-    const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : this.#hold(endpoint, reply, "leave"));
-    // Even a call that does not wait for the key waits for the store.
-    const extraTimeMs = options.waitMs === 0 ? STORE_TIMEOUT_MS - TIMEOUT_MS : 0;
-    return await this.#acquire(endpoint, "begin", options, accept, extraTimeMs);
-  }
-
-  #acquire<T, Options extends AcquireOptions>(
-    endpoint: Endpoint,
-    operation: Acquisition<T>["operation"],
-    { waitMs, signal, ...others }: Options,
-    accept: Acquisition<T>["accept"],
-    extraTimeMs = 0,
-  ): Promise<T> {
-    const fields = Object.assign(toFields(others), { client: this.#label });
-    const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
-    const activities = this.#activities;
-    const wait = acquire({ activities, endpoint, operation, fields, extraTimeMs, accept, discard }, waitMs, signal);
-    const { permits = Infinity, of = 0 }: LockOptions = others as object;
-    // A nested call is no deadlock if it doesn't wait, or if the semaphore has room for its permits a second time.
-    const fitsTwice = 2 * permits <= of;
-    return waitMs === 0 || fitsTwice ? wait : this.#nesting.watch(endpoint.lock, wait);
-  }
-
-  #hold(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields = {}): Promise<RenewedLease> {
-    const grant = parseGrant(reply);
-    if (grant.endsWithService && !this.#hasWarnedOfServiceDeath) {
-      this.#hasWarnedOfServiceDeath = true;
-      warn(
-        "if the service dies, its store frees all locks before their holders notice; " +
-          "check fences at the resource, or use a store with TTLs",
-      );
-    }
-    return new RenewedLease(endpoint, grant, releaseOperation, fields).start(this.#activities);
   }
 }
 

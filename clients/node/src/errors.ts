@@ -7,8 +7,8 @@ export class FencepostError extends Error {
 
   /**
    * Says what went wrong, in a form that programs can compare. Most codes come from the service, such as `busy` or
-   * `other-payload`. The client adds `unreachable` if the service did not reply, `unexpected` if something other than
-   * Fencepost replied, and `closed` for a call on a closed client.
+   * `other-payload`. The client adds `unreachable` if the service did not reply, `outdated` if it is older than the
+   * client, `unexpected` if something other than Fencepost replied, and `closed` for a call on a closed client.
    */
   readonly code: string;
 
@@ -61,10 +61,26 @@ export class BusyError extends FencepostError {
  * have taken effect, so repeat it only if that is safe. If the work threw an error, that is the `cause`.
  */
 export class LeaseLostError extends FencepostError {
-  override readonly name = "LeaseLostError";
+  override readonly name: string = "LeaseLostError";
 }
 
-/** The service or its store is unreachable, stopping or full. A later attempt can succeed. */
+/**
+ * The holder of a fenced transaction has lost its lock, and nothing was committed, so you can repeat the call. The code
+ * is `stale` if the check of a row has found that out, and `lost` if the client knew it already.
+ */
+export class StaleError extends LeaseLostError {
+  override readonly name = "StaleError";
+}
+
+/**
+ * The connection failed during the commit of a fenced transaction, which may or may not have taken effect. Look at your
+ * data before you repeat the work.
+ */
+export class CommitUnknownError extends FencepostError {
+  override readonly name = "CommitUnknownError";
+}
+
+/** The service or its store is unreachable, stopping, full or too old. A later attempt can succeed. */
 export class UnavailableError extends FencepostError {
   override readonly name = "UnavailableError";
 }
@@ -86,6 +102,7 @@ const CLASSES = new Map<string, typeof FencepostError>([
   ["unavailable", UnavailableError],
   ["stopping", UnavailableError],
   ["full", UnavailableError],
+  ["outdated", UnavailableError],
   ["unauthorized", AccessDeniedError],
   ["forbidden", AccessDeniedError],
   ["invalid", InvalidRequestError],
@@ -107,6 +124,38 @@ export function invalidName(message: string): FencepostError {
 
 export function isAboutName(error: FencepostError): boolean {
   return ABOUT_NAME.has(error);
+}
+
+const LOSS_REASONS = new WeakMap<FencepostError, string>();
+
+/** Creates the error for a loss that the service has reported with this reason. */
+export function lossBecause(reason: string, message: string): FencepostError {
+  const error = failure("lost", message);
+  LOSS_REASONS.set(error, reason);
+  return error;
+}
+
+/** For the metrics. A loss that the client has found by itself is an expiry. */
+export function reasonOf(loss: FencepostError): string {
+  return LOSS_REASONS.get(loss) ?? "expired";
+}
+
+const CAUSED_BY_CLOSE = new WeakSet<Error>();
+
+/** Marks the loss that a closing client causes when it gives a lease up. */
+export function markCausedByClose(loss: LeaseLostError): LeaseLostError {
+  CAUSED_BY_CLOSE.add(loss);
+  return loss;
+}
+
+export function isCausedByClose(error: unknown): boolean {
+  return error instanceof LeaseLostError && CAUSED_BY_CLOSE.has(error);
+}
+
+/** Copies a loss, with the error that the work has thrown as its cause. */
+export function lossWithCause(loss: LeaseLostError, cause: unknown): LeaseLostError {
+  const copy = failure("lost", loss.message, cause);
+  return isCausedByClose(loss) ? markCausedByClose(copy) : copy;
 }
 
 export function hasCode(error: unknown, ...codes: string[]): boolean {

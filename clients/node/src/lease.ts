@@ -1,12 +1,13 @@
 import { type Activities, forwardAbort } from "./activities.js";
-import { type FencepostError, failure, LeaseLostError, warn } from "./errors.js";
+import type { Endpoint } from "./endpoint.js";
+import { type FencepostError, failure, LeaseLostError, lossWithCause, reasonOf, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
 import type { Jsonified } from "./json.js";
-import type { ScheduleOptions } from "./options.js";
+import type { Hold } from "./meter.js";
 import { type ReleaseOperation, sendRelease, warnOfFailedRelease } from "./release.js";
 import { storeResult } from "./result.js";
-import type { Endpoint } from "./transport.js";
-import { Watchdog } from "./watchdog.js";
+import { type Watch, Watchdog } from "./watchdog.js";
+import { type Part, WatchdogGroup } from "./watchdog-group.js";
 
 /**
  * A lock that you hold. The client renews the lease in the background until you release it. A lease can also be lost,
@@ -29,7 +30,8 @@ export interface Lease extends AsyncDisposable {
   readonly slots: readonly number[];
   /**
    * Aborts with a `LeaseLostError` when the lease is lost, so pass it to `fetch` and whatever else should stop then. For
-   * a leader or a scheduled run, it also aborts when you stop the call or close the client.
+   * a leader, and for a scheduled run that another attempt would repeat, it also aborts when you stop the call or close
+   * the client.
    */
   readonly signal: AbortSignal;
   /**
@@ -60,8 +62,19 @@ export interface Run extends Lease {
   readonly attempt: number;
 }
 
+export function noFence(name: string): FencepostError {
+  return failure("unsupported", `the store issued no fence for ${name}; on Redis, add ?fence=clock to its URL`);
+}
+
 /** How a scheduled run has ended. A run that has not started uses up no attempt. */
 type Outcome = "succeeded" | "failed" | "not_started" | "stopped" | "returned_after_stop";
+
+/** What a stop means for the work of `runUntil`. */
+interface Stopping {
+  /** The application's own stop signal, which the work may watch even if it is not told to stop. */
+  signal?: AbortSignal | undefined;
+  succeedAfterStop?: boolean | undefined;
+}
 
 /**
  * The lease behind locks, leaderships, runs and keys of `once`. Its `Watchdog` renews it and detects a loss, while this
@@ -82,7 +95,7 @@ export class RenewedLease implements Lease {
   static readonly #NO_FENCE = {
     configurable: true,
     get(this: RenewedLease): never {
-      throw failure("unsupported", `the store issued no fence for ${this.name}; on Redis, add ?fence=clock to its URL`);
+      throw noFence(this.name);
     },
   };
 
@@ -94,9 +107,13 @@ export class RenewedLease implements Lease {
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #releaseOperation: ReleaseOperation;
-  readonly #watchdog: Watchdog;
+  readonly #watchdog: Watch;
+  readonly #hold: Pick<Hold, "end"> | undefined;
   #outcome: Outcome = "not_started";
-  #stop: AbortSignal | undefined;
+  /** Whether the work has been told to stop, although its lease is intact. */
+  #isStopped = false;
+  #callersSignal: AbortSignal | undefined;
+  #mustFinish: (() => boolean) | undefined;
   #succeedsAfterStop = false;
   #released = false;
   #lossReported = false;
@@ -104,15 +121,23 @@ export class RenewedLease implements Lease {
   #closing: Promise<LeaseLostError | undefined> | undefined;
   #unlist: (() => void) | undefined;
 
-  /** Requests about the lease have `fields` beside the owner token. */
-  constructor(endpoint: Endpoint, grant: Grant, releaseOperation: ReleaseOperation, fields: object) {
+  /** `identity` has the fields by which requests name the lease. Only several locks have `parts`. */
+  constructor(endpoint: Endpoint, grant: Grant, releaseOperation: ReleaseOperation, identity: object, parts?: Part[]) {
     this.name = endpoint.name;
     this.issuedFence = grant.fence;
     this.slots = grant.slots;
     this.#endpoint = endpoint;
-    this.#identity = { owner: grant.owner, ...fields };
+    this.#identity = identity;
     this.#releaseOperation = releaseOperation;
-    this.#watchdog = new Watchdog(endpoint, this.#identity, grant);
+    if (parts) {
+      const group = new WatchdogGroup(endpoint, parts);
+      this.#watchdog = group;
+      this.#hold = { end: (reason) => group.endHolds(reason) };
+    } else {
+      const kind = releaseOperation === "resign" ? "leadership" : "lock";
+      this.#watchdog = new Watchdog(endpoint, identity, grant);
+      this.#hold = endpoint.service.meter?.begin(endpoint.lock, grant, kind);
+    }
     Object.defineProperty(this, "signal", RenewedLease.#SIGNAL);
     if (grant.fence === undefined) Object.defineProperty(this, "fence", RenewedLease.#NO_FENCE);
     else this.fence = grant.fence;
@@ -140,10 +165,19 @@ export class RenewedLease implements Lease {
 
   async start(activities: Activities): Promise<this> {
     try {
-      await this.#watchdog.start();
-      this.#unlist = activities.add({ stop: (reason) => this.#close(reason), abandon: () => this.#abandon() });
-      // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
-      this.#watchdog.onLoss = () => this.#isHeldWithoutWork() && this.#unlist?.();
+      if (this.#watchdog.needsConfirmation) await this.#watchdog.confirm();
+      this.#watchdog.start();
+      this.#unlist = activities.add({
+        drain: (reason) => void this.#stopLeader(reason),
+        stop: (reason) => this.#close(reason),
+        abandon: () => this.#abandon(),
+        renew: () => this.#watchdog.renewNow(),
+      });
+      this.#watchdog.onLoss = (loss) => {
+        this.#hold?.end(this.#watchdog.hasGivenUp ? undefined : reasonOf(loss));
+        // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
+        if (this.#isHeldWithoutWork()) this.#unlist?.();
+      };
       return this;
     } catch (error) {
       await this.#end();
@@ -159,39 +193,57 @@ export class RenewedLease implements Lease {
     this.#outcome = "failed";
     try {
       result = await work(this);
-      // Work that was told to stop may have returned half done.
-      this.#outcome = this.#stop?.aborted && !this.#succeedsAfterStop ? "returned_after_stop" : "succeeded";
+      // Work that has seen a stop may have returned half done.
+      this.#outcome = this.#mayHaveSeenStop() && !this.#succeedsAfterStop ? "returned_after_stop" : "succeeded";
     } catch (error) {
-      if (this.#stop?.aborted) this.#outcome = "stopped";
+      if (this.#mayHaveSeenStop()) this.#outcome = "stopped";
       const loss = await this.#end();
-      throw loss && loss !== error ? failure("lost", loss.message, error) : error;
+      throw loss && loss !== error ? lossWithCause(loss, error) : error;
     }
     const loss = await this.#end();
     if (loss) throw loss;
     return result;
   }
 
+  /** `runUntil` asks `mustFinish` at the stop. If it returns true, the work is not told. */
+  finishAtStopIf(mustFinish: () => boolean): void {
+    this.#mustFinish = mustFinish;
+  }
+
   /** Like `run`, and `stop` aborts the lease's signal too. */
   async runUntil(
     stop: AbortSignal,
     work: (lease: this) => unknown,
-    { succeedAfterStop = false }: Partial<ScheduleOptions> = {},
+    { signal, succeedAfterStop = false }: Stopping = {},
   ): Promise<void> {
-    this.#stop = stop;
+    this.#callersSignal = signal;
     this.#succeedsAfterStop = succeedAfterStop;
-    await this.run(work).finally(forwardAbort([stop], this.#watchdog));
+    const abort = (reason: unknown) => {
+      if (!this.#mustFinish?.()) this.#stopWork(reason);
+    };
+    const unlink = forwardAbort([stop], { abort });
+    await this.run(work).finally(unlink);
   }
 
   /** Stores the result of `once`, which frees its key. If the service records nothing, the key stays for its TTL. */
   async keep<T>(value: T): Promise<Jsonified<T>> {
-    this.#watchdog.mute(); // a renewal that arrives after the result finds the key free
+    this.#watchdog.mute?.(); // a renewal that arrives after the result finds the key free
+    this.#watchdog.onLoss = undefined;
     try {
       return await storeResult({ endpoint: this.#endpoint, identity: this.#identity, watchdog: this.#watchdog }, value);
+    } catch (error) {
+      this.#hold?.end(reasonOf(error as FencepostError));
+      throw error;
     } finally {
+      this.#hold?.end();
       this.#released = true;
       this.#watchdog.stop();
       this.#unlist?.();
     }
+  }
+
+  confirm(): Promise<void> {
+    return this.#watchdog.confirm();
   }
 
   /** Whether `error` is the loss that `check` throws, and with which `signal` aborts. */
@@ -209,13 +261,27 @@ export class RenewedLease implements Lease {
    * running, and nothing tells us whether it belongs to the caller of `close` instead.
    */
   #close(reason: FencepostError): void {
-    if (this.#isHeldWithoutWork() && this.#endpoint.service.isInMemory) {
+    if (this.#isHeldWithoutWork() && this.#endpoint.service.clock) {
       this.#watchdog.onLoss = undefined; // `close` must await the release
       this.#watchdog.giveUp();
       this.#closing = this.#end();
-    } else if (this.#releaseOperation === "resign") {
-      this.#watchdog.abort(reason); // a leader works until it is told to stop
+    } else if (this.#releaseOperation === "resign" || this.#releaseOperation === "finish") {
+      this.#stopWork(reason); // a leader works until it is told to stop, and `close` waits no longer for a run
     }
+  }
+
+  /** A run that `close` waits for may need a lock that a leader holds. On a `memory:` store, it waits for none. */
+  #stopLeader(reason: FencepostError): void {
+    if (this.#releaseOperation === "resign" && !this.#endpoint.service.clock) this.#stopWork(reason);
+  }
+
+  #mayHaveSeenStop(): boolean {
+    return this.#isStopped || this.#callersSignal?.aborted === true;
+  }
+
+  #stopWork(reason: unknown): void {
+    this.#isStopped = true;
+    this.#watchdog.abort(reason);
   }
 
   #abandon(): void {
@@ -237,9 +303,11 @@ export class RenewedLease implements Lease {
     try {
       await this.#sendRelease(hasLostRun ? "failed" : this.#outcome, loss);
     } catch (error) {
+      if (error instanceof LeaseLostError && !loss) this.#hold?.end(reasonOf(error));
       if (error instanceof LeaseLostError) return loss ?? error;
       if (!loss) warnOfFailedRelease(this.name, error);
     } finally {
+      this.#hold?.end();
       this.#unlist?.();
     }
     return loss;
@@ -248,6 +316,7 @@ export class RenewedLease implements Lease {
   #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
     const operation = this.#releaseOperation;
     const fields = operation === "finish" ? { ...this.#identity, outcome } : this.#identity;
-    return sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost: !!loss });
+    const isLost = loss !== undefined && this.#watchdog.remainingMs === 0; // of several locks, some may be intact
+    return sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost });
   }
 }

@@ -41,20 +41,34 @@ export class NestingCheck {
     };
   }
 
-  /** Returns the outcome of `wait`, and warns in the meantime if a holder of `lock` awaits it. */
-  watch<T>(lock: string, wait: Promise<T>): Promise<T> {
+  /** Whether the work under this lock has called the code that runs now. */
+  isCalledUnder(lock: string): boolean {
     const frame = this.#held.get(lock)?.frame;
-    return frame && !this.#hasWarned ? this.#warnIfNested(lock, frame, wait) : wait;
+    return frame !== undefined && isInStackTrace(frame);
   }
 
-  async #warnIfNested<T>(lock: string, frame: Frame, wait: Promise<T>): Promise<T> {
+  /** Returns the outcome of `wait`, and warns in the meantime if a holder of one of these locks awaits it. */
+  watch<T>(locks: readonly string[], wait: Promise<T>): Promise<T> {
+    if (this.#hasWarned) return wait;
+    // Locks that were taken together have one frame.
+    let frames: Map<Frame, string> | undefined;
+    for (const lock of locks) {
+      const frame = this.#held.get(lock)?.frame;
+      if (frame && !frames?.has(frame)) frames = (frames ?? new Map()).set(frame, lock);
+    }
+    return frames ? this.#warnIfNested(frames, wait) : wait;
+  }
+
+  async #warnIfNested<T>(frames: Map<Frame, string>, wait: Promise<T>): Promise<T> {
     // Only after this pause does the stack trace consist of the functions that await the call.
     await Promise.race([wait, realImmediate()]);
-    if (!this.#hasWarned && isInStackTrace(frame)) {
+    for (const [frame, lock] of frames) {
+      if (this.#hasWarned || !isInStackTrace(frame)) continue;
       this.#hasWarned = true;
       warn(
         `a call waits for ${lock}, which the work around it already holds; locks are not re-entrant, not even for ` +
-          "readers, so the call can wait forever; pass the lease to the inner function instead",
+          "readers, so the call can wait forever; pass the lease to the inner function instead; fenced takes " +
+          "its own locks, so remove the lock around it, or name all rows in one call",
       );
     }
     return wait;

@@ -38,6 +38,8 @@ export interface OpenOptions {
   takeover?: boolean | undefined;
   /** How long `open` keeps trying while the store is unreachable. The default is 3 s, and `Infinity` means no limit. */
   waitMs?: number | undefined;
+  /** Prefixes of lock names, such as `orders/`, which become the label `group` in {@link metrics}. */
+  metricGroups?: readonly string[] | undefined;
 }
 
 /** The options that all calls which wait for a lock have in common. */
@@ -49,7 +51,7 @@ export interface AcquireOptions {
   ttlMs?: number | undefined;
   /** How long to wait for a busy lock. With 0, the client tries only once, and by default it waits forever. */
   waitMs?: number | undefined;
-  /** Cancels the wait, so that the call rejects with the signal's reason. It has no effect once you hold the lock. */
+  /** Cancels the wait, so that the call rejects with the signal's reason. It has no effect once your work has begun. */
   signal?: AbortSignal | undefined;
 }
 
@@ -131,8 +133,8 @@ export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeati
    */
   allowedDelayMs?: number | undefined;
   /**
-   * Counts a run as a success if its work returns after you have stopped the job. Set it only if your work throws
-   * whenever it stops early. By default such a run counts as failed, because it may be half done.
+   * Counts a run as a success if its work returns after a stop has aborted the job's `signal` or its own. Set it only if
+   * your work throws whenever it stops early. By default such a run counts as failed, because it may be half done.
    */
   succeedAfterStop?: boolean | undefined;
   /**
@@ -141,22 +143,24 @@ export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeati
   maxHoldMs?: number | undefined;
 }
 
+const LOCK_EXAMPLES =
+  "pass, for example, { waitMs: 5000 } to limit the wait, or { maxHoldMs: 5000 } for a lock that runs out by itself";
+
 /** Returns the options of a call. Its error never shows a value, which may be a secret. */
-export function optionsOf<Options extends object>(given: Options | undefined): Options {
+export function optionsOf<Options extends object>(given: Options | undefined, advice = LOCK_EXAMPLES): Options {
   // `false` comes from `isReader && { shared: true }`.
   if (given === undefined || given === null || (given as unknown) === false) return {} as Options;
   const kind = Object.prototype.toString.call(given);
   if (kind === "[object Object]") return given;
   throw failure(
     "invalid",
-    `the options must be an object, but the call got a value of the type ${kind.slice("[object ".length, -1)}; pass, ` +
-      "for example, { waitMs: 5000 } to limit the wait, or { maxHoldMs: 5000 } for a lock that runs out by itself",
+    `the options must be an object, but the call got a value of the type ${kind.slice("[object ".length, -1)}; ${advice}`,
   );
 }
 
 /** Like `optionsOf`, for the calls that create a client. An option that they ignored could select other locks. */
 export function settingsOf<Options extends object>(call: string, given: Options, known: (keyof Options)[]): Options {
-  const options = optionsOf(given);
+  const options = optionsOf(given, `${call} takes { ${known.join(", ")} }`);
   const unknown = Object.keys(options).find((option) => !known.includes(option as keyof Options));
   if (unknown === undefined) return options;
   throw failure("invalid", `${call} has no option ${unknown}; check its spelling, and pass only ${known.join(", ")}`);
@@ -179,6 +183,7 @@ const FIELDS = new Map([
   ["attempts", "attempts"],
   ["retryPauseMs", "retry_pause"],
   ["allowedDelayMs", "allowed_delay"],
+  ["tick", "tick_unix_ms"],
 ]);
 
 /** Translates options into the fields of a request. The service checks their values. */

@@ -3,13 +3,13 @@
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { existsSync, rmdirSync, rmSync } from "node:fs";
-import type { RequestOptions } from "node:http";
 import type { Socket } from "node:net";
 import { dirname } from "node:path";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { closed } from "./activities.js";
 import { failure, messageOf, warn } from "./errors.js";
+import { PrivateConnection } from "./private-connection.js";
 
 /** The service gives up on its store earlier. This limit is for a program that hangs. */
 const START_TIMEOUT_MS = 60_000;
@@ -21,7 +21,7 @@ const EXIT_NOTICE_MS = 100;
 const WARNING = /^WARN /;
 
 /** The kind of problem for each exit code of the program. */
-const PROBLEMS = new Map([
+export const PROBLEMS = new Map([
   [64, "invalid"],
   [69, "unavailable"],
   [77, "forbidden"],
@@ -35,23 +35,26 @@ export interface Settings {
   variables: NodeJS.ProcessEnv;
   cwd: string;
   takeover: boolean | undefined;
+  metricGroups: readonly string[];
 }
 
 /** A child process that ends with this one. If it dies, the next request starts another. */
 export class PrivateService {
   readonly #spawn: () => ChildProcessWithoutNullStreams;
   #child: ChildProcessWithoutNullStreams | undefined;
-  #started: Promise<RequestOptions> | undefined;
+  #started: Promise<string> | undefined;
+  #connection: PrivateConnection | undefined;
   #socketPath: string | undefined;
   #hasEnded = false;
   #keepsLeasesAtEnd: boolean;
 
-  constructor({ program, variables, cwd, takeover }: Settings) {
+  constructor({ program, variables, cwd, takeover, metricGroups }: Settings) {
     this.#keepsLeasesAtEnd = takeover !== undefined && !takeover;
     // In a process group of its own, the service outlives a kill of ours, and can release the locks.
     const options = { env: { ...process.env, ...variables }, cwd, detached: true };
+    const args = ["serve", "--private", ...metricGroups.map((prefix) => `--metric-group=${prefix}`)];
     this.#spawn = () => {
-      const child = spawn(/* turbopackIgnore: true */ program, ["serve", "--private"], options);
+      const child = spawn(/* turbopackIgnore: true */ program, args, options);
       child.stdin?.on("error", () => {}); // its exit says more
       if (takeover === undefined) child.stdin?.write("release-after-children\n");
       else if (takeover) child.stdin?.write("release\n");
@@ -59,7 +62,19 @@ export class PrivateService {
     };
   }
 
-  locate(): Promise<RequestOptions> {
+  /** The connection that all clients of this service share, if it is open. */
+  get connection(): PrivateConnection | undefined {
+    return this.#connection?.isOpen ? this.#connection : undefined;
+  }
+
+  async connect(): Promise<PrivateConnection> {
+    const socketPath = await this.start();
+    this.#connection = this.connection ?? new PrivateConnection(socketPath);
+    return this.#connection;
+  }
+
+  /** Starts the program unless it is running, and returns the path of its socket. */
+  start(): Promise<string> {
     if (this.#hasEnded) return Promise.reject(closed());
     this.#started ??= this.#start().catch((error) => {
       this.#retire();
@@ -70,6 +85,7 @@ export class PrivateService {
 
   async recover(): Promise<void> {
     await sleep(EXIT_NOTICE_MS);
+    if (this.connection) return;
     // Cleaners of temporary files can remove the socket of a running service.
     if (this.#socketPath && !existsSync(/* turbopackIgnore: true */ this.#socketPath)) this.#retire();
   }
@@ -82,6 +98,7 @@ export class PrivateService {
   /** Ends the service for good, and waits until it has exited. */
   async end(): Promise<void> {
     this.#hasEnded = true;
+    this.#connection?.close(); // or the service would wait for it
     const child = this.#child;
     this.#child = undefined;
     if (child?.pid === undefined || child.exitCode !== null || child.signalCode !== null) return;
@@ -92,7 +109,7 @@ export class PrivateService {
     clearTimeout(timer);
   }
 
-  async #start(): Promise<RequestOptions> {
+  async #start(): Promise<string> {
     const child = this.#spawn();
     this.#child = child;
     const socketPath = await awaitSocket(child);
@@ -106,11 +123,12 @@ export class PrivateService {
     child.unref();
     // In Bun, not every pipe has `unref`.
     for (const pipe of [child.stdin, child.stdout, child.stderr]) (pipe as Socket).unref?.();
-    return { socketPath };
+    return socketPath;
   }
 
   /** A service that still runs ends when its stdin closes. It must keep the leases, which its successor renews. */
   #retire(): void {
+    this.#connection?.close();
     this.#child?.stdin?.end("keep\n");
     this.#child = this.#started = this.#socketPath = undefined;
   }

@@ -3,10 +3,11 @@
 
 // Under jsdom, the global `setTimeout` returns a number, which has no `unref`.
 import { setTimeout } from "node:timers";
+import type { Endpoint } from "./endpoint.js";
 import { hasCode, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
 import { backOff, Stopwatch } from "./stopwatch.js";
-import { type Endpoint, hasUnknownOutcome, STORE_TIMEOUT_MS } from "./transport.js";
-import type { Watchdog } from "./watchdog.js";
+import { hasUnknownOutcome, STORE_TIMEOUT_MS } from "./transport.js";
+import type { Watch } from "./watchdog.js";
 
 /** A release only saves others the wait for the TTL, so it does not hold the caller up for long. */
 const RELEASE_TIMEOUT_MS = 5000;
@@ -25,7 +26,7 @@ export interface Release {
   operation: ReleaseOperation;
   fields: object;
   /** It has stopped, and only tells how long the lease lasts. */
-  watchdog: Watchdog;
+  watchdog: Watch;
   isLost: boolean;
 }
 

@@ -1,10 +1,12 @@
 import type { Activities } from "./activities.js";
-import { BusyError, FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { BusyError, FencepostError, hasCode, isCausedByClose, messageOf, UnavailableError, warn } from "./errors.js";
 import type { Repeating } from "./options.js";
-import { pause } from "./stopwatch.js";
+import { pause, Stopwatch } from "./stopwatch.js";
 
 /** The pause after an error, so that work which fails at once leaves the lock to others. */
 const PAUSE_MS = 1000;
+/** An outdated service ends a call only this soon after its start. Later, it was rolled back, and may return. */
+const AT_START_MS = 10_000;
 /** No later attempt can overcome these problems. */
 const FATAL = new Set([
   "invalid",
@@ -20,7 +22,9 @@ const FATAL = new Set([
 type Next = "again" | "done";
 
 /** Waits for the lease, and returns the work to run under it, or nothing if there is none to do this time. */
-type Acquire = (stop: AbortSignal) => Promise<(() => Promise<Next>) | undefined>;
+export type Acquire = (stop: AbortSignal) => Promise<(() => Promise<Next>) | undefined>;
+
+type Sleep = (milliseconds: number, signal: AbortSignal) => Promise<void>;
 
 /** Calls `acquire` and then the work that it returns, until that work is done, the signal aborts or the client closes. */
 export async function repeat(
@@ -28,37 +32,45 @@ export async function repeat(
   options: Repeating,
   activities: Activities,
   acquire: Acquire,
+  sleep: Sleep = pause,
 ): Promise<void> {
   const { onError = (error) => warn(`${name} has failed, and goes on: ${messageOf(error)}`) } = options;
   const { signal, end } = activities.begin(options.signal);
-  await repeatUntil(signal, onError, acquire).finally(end);
+  await repeatUntil(signal, onError, acquire, sleep).finally(end);
 }
 
-async function repeatUntil(signal: AbortSignal, onError: (error: unknown) => void, acquire: Acquire): Promise<void> {
-  let isInOutage = false;
-  while (!signal.aborted) {
+async function repeatUntil(
+  signal: AbortSignal,
+  onError: (error: unknown) => void,
+  acquire: Acquire,
+  sleep: Sleep,
+): Promise<void> {
+  const started = new Stopwatch();
+  let outage: "outage" | "outdated" | undefined;
+  for (let isFirst = true; !signal.aborted; isFirst = false) {
     let work: (() => Promise<Next>) | undefined;
     try {
       work = await acquire(signal);
-      isInOutage = false;
+      outage = undefined;
       if ((await work?.()) === "done") return;
     } catch (error) {
       if (signal.aborted && isCausedByStop(error, signal.reason)) return;
       const isFromAcquire = !work;
       if (isFromAcquire && error instanceof FencepostError && FATAL.has(error.code)) throw error;
+      const isOutdated = isFromAcquire && hasCode(error, "outdated");
+      if (isOutdated && isFirst && started.elapsedMs < AT_START_MS) throw error;
+
       const isBusy = isFromAcquire && error instanceof BusyError;
       const isOutage = isFromAcquire && error instanceof UnavailableError;
-      const isAlreadyReported = isOutage && isInOutage;
-      isInOutage = isOutage;
+      const kind = isOutdated ? "outdated" : "outage";
+      const isAlreadyReported = isOutage && outage === kind;
+      outage = isOutage ? kind : undefined;
       if (!isBusy && !isAlreadyReported) onError(error);
-      await pause(PAUSE_MS, signal);
+      await sleep(PAUSE_MS, signal);
     }
   }
 }
 
 function isCausedByStop(error: unknown, reason: unknown): boolean {
-  const isClosed = reason instanceof FencepostError && reason.code === "closed";
-  return (
-    error === reason || (error as Error | null)?.name === "AbortError" || (isClosed && error instanceof LeaseLostError)
-  );
+  return error === reason || (error as Error | null)?.name === "AbortError" || isCausedByClose(error);
 }

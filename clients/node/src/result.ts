@@ -1,10 +1,11 @@
 // Stores the result of `once`. The work has returned, so nothing here may leave the key to the next caller.
 
+import type { Endpoint } from "./endpoint.js";
 import { hasCode, messageOf, UnavailableError, warn } from "./errors.js";
 import { type Jsonified, throughJson } from "./json.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import { type Endpoint, STORE_TIMEOUT_MS } from "./transport.js";
-import type { Watchdog } from "./watchdog.js";
+import { STORE_TIMEOUT_MS } from "./transport.js";
+import type { Watch } from "./watchdog.js";
 
 const UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
 
@@ -12,7 +13,7 @@ const UNCONFIRMED = "the service has not confirmed that, so a later call may do 
 interface HeldKey {
   endpoint: Endpoint;
   identity: object;
-  watchdog: Watchdog;
+  watchdog: Watch;
 }
 
 /** Stores `value`, or else that the work is done. Returns what the worker gets. Throws only if the lease was lost. */

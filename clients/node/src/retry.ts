@@ -42,6 +42,7 @@ export interface Wait {
 export function decideRetry(failure: Failure, wait: Wait): Retry {
   const mayRejoin = failure.hasWaited && wait.hasTimeLeft;
   if (failure.code === "busy") return mayRejoin && failure.hadLongestWait ? "rejoin" : "give_up";
+  if (failure.code === "outdated") return wait.hasUntriedService ? "next_service" : "give_up";
 
   const isOutage = SERVICE_IS_GONE.has(failure.code) || SERVICE_CANNOT_SERVE.has(failure.code);
   // A grant that came too late would come too late again.

@@ -1,11 +1,15 @@
-import http, { type RequestOptions } from "node:http";
+import http from "node:http";
 import https from "node:https";
 import { urlToHttpOptions } from "node:url";
 import { failure } from "./errors.js";
+import type { Channel } from "./exchange.js";
+import { HttpChannel } from "./http-channel.js";
+import type { Meter } from "./meter.js";
 import type { ClientOptions } from "./options.js";
+import type { StoreClock } from "./store-clock.js";
 
 /** The client closes idle connections before a load balancer does, so that no request meets a closing one. */
-export const AGENT_OPTIONS = { keepAlive: true, timeout: 30_000 };
+const AGENT_OPTIONS = { keepAlive: true, timeout: 30_000 };
 
 /** What a private service does with the remaining leases when it ends. */
 export type AtEnd = "release" | "keep";
@@ -14,10 +18,13 @@ export type AtEnd = "release" | "keep";
 export interface Service {
   /** How messages name it. */
   readonly name: string;
-  /** Whether it is a private service whose store is in its own memory. */
-  readonly isInMemory?: boolean;
-  /** Returns where requests go. Their paths follow `path`. */
-  locate(): RequestOptions | Promise<RequestOptions>;
+  readonly isPrivate: boolean;
+  /** Only a private service whose store is in its own memory has one. */
+  readonly clock?: StoreClock | undefined;
+  /** Only a private service has one. */
+  readonly meter?: Meter;
+  /** Returns where requests go. It is a promise only while a private service starts or connects. */
+  locate(): Channel | Promise<Channel>;
   /** Called after a request got no reply, before the next attempt. */
   recover?(): Promise<void>;
   /** Frees what this client has opened. Call it once. With `keep`, work still runs, and its locks must stay. */
@@ -43,5 +50,6 @@ export function serviceAt(url: string | URL, { token, agent }: ClientOptions): S
     headers: token ? { authorization: `Bearer ${token.trim()}` } : {},
   };
   const close = () => (agent ? undefined : options.agent.destroy());
-  return { name: `the service at ${parsed.origin}`, locate: () => options, close };
+  const channel = new HttpChannel(options);
+  return { name: `the service at ${parsed.origin}`, isPrivate: false, locate: () => channel, close };
 }

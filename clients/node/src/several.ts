@@ -1,8 +1,12 @@
 import { forwardAbort } from "./activities.js";
-import { failure, LeaseLostError } from "./errors.js";
-import type { RenewedLease } from "./lease.js";
-import type { SeveralOptions } from "./options.js";
+import { checkName } from "./endpoint.js";
+import { BusyError, failure, LeaseLostError, UnavailableError } from "./errors.js";
+import { noLease, parseGrant } from "./grant.js";
+import { noFence, type RenewedLease } from "./lease.js";
+import { type SeveralOptions, toSpan } from "./options.js";
 import { Stopwatch } from "./stopwatch.js";
+import type { Reply } from "./transport.js";
+import type { Part } from "./watchdog-group.js";
 
 /** As in the other languages. */
 const MAX_NAMES = 1000;
@@ -11,7 +15,7 @@ const MIN_WAIT_MS = 250;
 
 /** Several locks that you hold together. If you lose one of them, they all count as lost. */
 export interface Several extends AsyncDisposable {
-  /** The names of the locks, in the order in which the client took them. */
+  /** The names of the locks, in the order in which they were taken. */
   readonly names: readonly string[];
   /** Aborts when one of the leases is lost. Its reason is a `LeaseLostError`. */
   readonly signal: AbortSignal;
@@ -23,62 +27,58 @@ export interface Several extends AsyncDisposable {
   release(): Promise<void>;
 }
 
-type Lock = (name: string, options: SeveralOptions) => Promise<RenewedLease>;
+/** The two ways to ask the service for the locks. */
+export interface Requests {
+  all(options: SeveralOptions): Promise<{ lease: RenewedLease; parts: readonly Part[] }>;
+  one(name: string, options: SeveralOptions): Promise<RenewedLease>;
+}
 
 /** As for a single lease, the members of `Several` are own properties, and its methods are bound. */
 export class SeveralLeases implements Several {
   readonly names: readonly string[];
   declare readonly signal: AbortSignal;
   readonly #leases: RenewedLease[] = [];
+  /** The fence of each lock, if the store issues fences. */
+  readonly #fences = new Map<string, bigint | undefined>();
   readonly #lost = new AbortController();
   #lossReported = false;
 
-  /** Takes the locks in the order of their bytes, as all clients of Fencepost do. So no two wait for each other. */
-  static async take(names: Iterable<string>, options: SeveralOptions, lock: Lock): Promise<SeveralLeases> {
+  /**
+   * Takes free locks with one request. If it has to wait, it takes them one by one, because a service that died during
+   * its wait would be the only one to know the locks that it had already got.
+   */
+  static async take(names: readonly string[], options: SeveralOptions, requests: Requests): Promise<SeveralLeases> {
     const several = new SeveralLeases(names);
-    const stop = new AbortController();
-    const unlink = forwardAbort([options.signal, several.#lost.signal], stop);
     const began = new Stopwatch();
-    let { waitMs } = options;
+    const leftMs = () => Math.ceil((options.waitMs ?? Infinity) - began.elapsedMs);
+    if (options.waitMs !== Infinity) toSpan(options.waitMs ?? 0); // refuses a wrong value even if all locks are free
+    if (names.length === 1) return await several.#takeOneByOne(options, leftMs, requests);
     try {
-      for (const name of several.names) {
-        const lease = await lock(name, { ...options, waitMs, signal: stop.signal });
-        several.#leases.push(lease);
-        forwardAbort([lease.signal], several.#lost);
-        const leftMs = (options.waitMs ?? Infinity) - began.elapsedMs;
-        waitMs = leftMs < MIN_WAIT_MS ? 0 : leftMs;
+      const { lease, parts } = await requests.all({ ...options, waitMs: 0 });
+      several.#add(lease);
+      for (const { grant, identity } of parts) {
+        for (const name of identity.locks) several.#fences.set(name, grant.fence);
       }
-      several.check();
       return several;
     } catch (error) {
-      await Promise.allSettled(several.#leases.map((lease) => lease.release()));
-      throw error;
-    } finally {
-      unlink();
+      const mayWaitingHelp = error instanceof BusyError || error instanceof UnavailableError;
+      const waitMs = leftMs();
+      if (!(mayWaitingHelp && waitMs > 0)) throw error;
+      return await several.#takeOneByOne({ ...options, waitMs }, leftMs, requests);
     }
   }
 
-  private constructor(names: Iterable<string>) {
-    const list = typeof names === "string" ? [] : [...names];
-    if (list.length === 0 || list.length > MAX_NAMES || list.some((name) => typeof name !== "string")) {
-      throw failure("invalid", `the names of the locks must be a list of 1 to ${MAX_NAMES} strings`);
-    }
-    this.names = list.sort((one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)));
-    const twice = list.find((name, index) => name === list[index + 1]);
-    if (twice !== undefined) throw failure("invalid", `the list names the lock ${twice} twice; name each lock once`);
+  private constructor(names: readonly string[]) {
+    this.names = names;
     Object.defineProperty(this, "signal", { enumerable: true, configurable: true, get: () => this.#signal() });
   }
 
-  #signal(): AbortSignal {
-    for (const lease of this.#leases) void lease.signal; // reads the clocks
-    return this.#lost.signal;
-  }
-
   fence = (name: string): bigint => {
-    const lease = this.#leases.find((each) => each.name === name);
-    if (!lease)
+    if (!this.#fences.has(name))
       throw failure("invalid", `${name} is not one of these locks; pass a name from the list that you locked`);
-    return lease.fence;
+    const fence = this.#fences.get(name);
+    if (fence === undefined) throw noFence(name);
+    return fence;
   };
 
   check = (): void => {
@@ -97,6 +97,11 @@ export class SeveralLeases implements Several {
 
   [Symbol.asyncDispose] = (): Promise<void> => this.release();
 
+  /** Renews all the leases now, and so throws a `LeaseLostError` unless the store still has them. */
+  async confirm(): Promise<void> {
+    await Promise.all(this.#leases.map((lease) => lease.confirm()));
+  }
+
   /** Like `run` of a lease, for all locks. */
   async run<T>(work: (several: Several) => T | PromiseLike<T>): Promise<T> {
     const result = Promise.resolve().then(() => {
@@ -107,8 +112,72 @@ export class SeveralLeases implements Several {
     if (errors.length > 0) throw errors.find((error) => error instanceof LeaseLostError) ?? errors[0];
     return result;
   }
+
+  async #takeOneByOne(options: SeveralOptions, leftMs: () => number, requests: Requests): Promise<this> {
+    const stop = new AbortController();
+    const unlink = forwardAbort([options.signal, this.#lost.signal], stop);
+    let { waitMs } = options;
+    try {
+      for (const name of this.names) {
+        const lease = await requests.one(name, { ...options, waitMs, signal: stop.signal });
+        this.#add(lease);
+        this.#fences.set(name, lease.issuedFence);
+        waitMs = leftMs() < MIN_WAIT_MS ? 0 : leftMs();
+      }
+      this.check();
+      return this;
+    } catch (error) {
+      await errorsOf(this.#leases.map((lease) => lease.release()));
+      throw error;
+    } finally {
+      unlink();
+    }
+  }
+
+  #add(lease: RenewedLease): void {
+    this.#leases.push(lease);
+    forwardAbort([lease.signal], this.#lost);
+  }
+
+  #signal(): AbortSignal {
+    for (const lease of this.#leases) void lease.signal; // reads the clocks
+    return this.#lost.signal;
+  }
 }
 
 async function errorsOf(promises: Promise<unknown>[]): Promise<unknown[]> {
   return (await Promise.allSettled(promises)).flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
+}
+
+/** Checks the names, and returns them in the order of their bytes, in which all clients of Fencepost take locks. */
+export function sortedNames(names: Iterable<string>): string[] {
+  const list = typeof names === "object" && names && Symbol.iterator in names ? [...names] : [];
+  if (list.length === 0 || list.length > MAX_NAMES || list.some((name) => typeof name !== "string")) {
+    throw failure("invalid", `the names of the locks must be a list of 1 to ${MAX_NAMES} strings`);
+  }
+  list.forEach(checkName);
+  // The order of UTF-16 differs only for the characters that need two units.
+  const hasPairs = list.some((name) => /[\ud800-\udbff]/.test(name));
+  list.sort(hasPairs ? (one, other) => Buffer.compare(Buffer.from(one), Buffer.from(other)) : undefined);
+  const twice = list.find((name, index) => name === list[index + 1]);
+  if (twice !== undefined) throw failure("invalid", `the list names the lock ${twice} twice; name each lock once`);
+  return list;
+}
+
+/** How messages name these locks. */
+export function describeLocks(names: readonly string[]): string {
+  return names.length <= 2 ? names.join(" and ") : `${names[0]} and ${names.length - 1} other locks`;
+}
+
+/** Reads the reply to a request for several locks. It has at least one part. */
+export function parseParts({ body, sent }: Reply): Part[] {
+  if (!Array.isArray(body.leases) || body.leases.length === 0) throw noLease();
+  const parts = body.leases.map((lease): Part => {
+    const grant = parseGrant({ body: lease, sent });
+    return { grant, identity: { owner: grant.owner, locks: lease.locks } };
+  });
+  // With the same validity, all are due for their renewal together, and share one request.
+  const validityMs = Math.min(...parts.map(({ grant }) => grant.validityMs));
+  for (const { grant } of parts) grant.validityMs = validityMs;
+  return parts;
 }

@@ -3,16 +3,25 @@
 import { channel, subscribe, unsubscribe } from "node:diagnostics_channel";
 import { closed } from "./activities.js";
 import { type FencepostError, failure } from "./errors.js";
+import { Meter } from "./meter.js";
 import type { OpenOptions } from "./options.js";
 import { PrivateService } from "./private-service.js";
 import { packagedProgram } from "./program.js";
 import type { AtEnd, Service } from "./service.js";
+import { StoreClock } from "./store-clock.js";
+
+interface Entry {
+  service: PrivateService;
+  clients: number;
+  meter: Meter;
+  clock: StoreClock | undefined;
+}
 
 /** The services by their settings. */
-type Services = Map<string, { service: PrivateService; clients: number }>;
+type Services = Map<string, Entry>;
 
 /** Development servers load this module again after each change, so the table is global. The number is its format. */
-const SERVICES = Symbol.for("fencepost.services.1");
+const SERVICES = Symbol.for("fencepost.services.2");
 /** On this channel, a test file publishes a list, to which earlier files add the ends of their services. */
 const TEST_FILES = "fencepost.test-files.1";
 
@@ -25,27 +34,35 @@ export async function privateService(store: string, options: OpenOptions): Promi
       "Fencepost.open needs you to name a store, such as redis://10.0.0.5; to connect to a service, call new Fencepost(url)",
     );
   }
-  const { namespace, program, takeover } = options;
+  const { namespace, program, takeover, metricGroups = [] } = options;
   if (takeover !== undefined && typeof takeover !== "boolean")
     throw failure("invalid", "takeover must be true or false");
+  if (!Array.isArray(metricGroups) || metricGroups.some((prefix) => typeof prefix !== "string"))
+    throw failure("invalid", 'metricGroups must be a list of prefixes, such as ["orders/"]');
   // As in the other languages, the variable comes before the configuration's default.
   const chosen = store === "default" ? (process.env.FENCEPOST_STORE ?? store) : store;
   const variables = { FENCEPOST_STORE: chosen, FENCEPOST_NAMESPACE: namespace ?? process.env.FENCEPOST_NAMESPACE };
-  const settings = { program: program ?? packagedProgram(), variables, cwd: process.cwd(), takeover };
+  const settings = { program: program ?? packagedProgram(), variables, cwd: process.cwd(), takeover, metricGroups };
   const key = JSON.stringify(settings);
   const services = await sharedServices();
-  const entry = services.get(key) ?? { service: new PrivateService(settings), clients: 0 };
+  const entry = services.get(key) ?? {
+    service: new PrivateService(settings),
+    clients: 0,
+    meter: new Meter(metricGroups),
+    clock: chosen.startsWith("memory:") ? new StoreClock() : undefined,
+  };
   services.set(key, entry);
   entry.clients++;
   let isClosed = false;
+  // Another copy of this module may have started the service, and has other classes of errors.
+  const asOwn = (error: FencepostError) => Promise.reject(failure(error.code, error.message, error.cause));
+  const connect = () => entry.service.connect().catch(asOwn);
   const share = {
     name: "the private service",
-    isInMemory: chosen.startsWith("memory:"),
-    // Another copy of this module may have started the service, and has other classes of errors.
-    locate: () =>
-      (isClosed ? Promise.reject(closed()) : entry.service.locate()).catch((error: FencepostError) => {
-        throw failure(error.code, error.message, error.cause);
-      }),
+    isPrivate: true,
+    clock: entry.clock,
+    meter: entry.meter,
+    locate: () => (isClosed ? Promise.reject(closed()) : (entry.service.connection ?? connect())),
     recover: () => entry.service.recover(),
     async close(leases: AtEnd) {
       isClosed = true;
@@ -56,12 +73,24 @@ export async function privateService(store: string, options: OpenOptions): Promi
     },
   };
   try {
-    await share.locate();
+    await entry.service.start().catch(asOwn);
   } catch (error) {
     await share.close("release");
     throw error;
   }
   return share;
+}
+
+/** Returns the private services of this process, for requests that belong to no client. */
+export async function openServices(): Promise<(Service & { meter: Meter })[]> {
+  return [...(await sharedServices()).values()].map(({ service, meter }) => ({
+    name: "the private service",
+    isPrivate: true,
+    meter,
+    locate: () => service.connect(),
+    recover: () => service.recover(),
+    close: () => {},
+  }));
 }
 
 function sharedServices(): Promise<Services> {

@@ -1,67 +1,64 @@
-import { arrivalOf, decide, type Host, type LastRun, type Next } from "./decision.js";
+import type { Endpoint } from "./endpoint.js";
 import { warn } from "./errors.js";
-import { pause, Stopwatch } from "./stopwatch.js";
-import type { Endpoint } from "./transport.js";
+import type { JobTimer } from "./store-clock.js";
 
-/** Timers stand still while the machine sleeps, so a wait for a tick reads the clocks this often. */
-const READ_CLOCKS_MS = 10_000;
+/** What the service tells a job to do: sleep, and then begin this tick, or else ask again. */
+interface Step {
+  after_ms: number;
+  begin_tick_unix_ms?: number;
+}
 
-/** Waits until a scheduled job should ask for a run. The service reads the schedule, and its clock decides. */
+/** Waits until a scheduled job should ask for a run. It tells the service what it remembers, and the service decides. */
 export class Ticks {
   readonly #job: Endpoint;
   readonly #fields: object;
+  readonly #timer: JobTimer;
   readonly #waitMs: number;
-  readonly #started = new Stopwatch();
+  readonly #sinceStartMs: () => number;
   readonly #warnings = new Map<string, string>();
   /** The latest tick for which `begin` has answered. */
-  #handledTick = -Infinity;
-  /** The tick for which the job calls `begin` now. */
-  #awaitedTick = -Infinity;
-  #sinceRun: Stopwatch | undefined;
-  #lastRun: LastRun = "none";
+  #handledTick = 0;
+  #lastRun: { sinceEndMs: () => number; failed: boolean } | undefined;
   /** Until the service has accepted the job, it refuses what it would later only warn of. */
   #isAccepted = false;
 
-  constructor(job: Endpoint, fields: object, waitMs = Infinity) {
+  constructor(job: Endpoint, fields: object, timer: JobTimer, waitMs = Infinity) {
     this.#job = job;
     this.#fields = fields;
-    this.#waitMs = waitMs;
+    this.#timer = timer;
+    this.#waitMs = Math.min(Math.ceil(waitMs), Number.MAX_SAFE_INTEGER);
+    this.#sinceStartMs = timer.stopwatch();
   }
 
-  /** Returns when a tick may need this host: the next one, or the latest one if it has begun or was missed. */
-  async untilDue(signal: AbortSignal): Promise<void> {
+  /** Returns a tick as soon as it may need this host, or nothing if `signal` aborts. */
+  async untilDue(signal: AbortSignal): Promise<number | undefined> {
     while (!signal.aborted) {
-      const fields = { ...this.#fields, strict: !this.#isAccepted };
-      const reply = await this.#job.failOver(() => this.#job.post("next", fields));
+      const { body } = await this.#job.failOver(() => this.#job.post("next", this.#request(), { needsProtocol: true }));
       this.#isAccepted = true;
-      this.warnOnce("next", reply.body.warning);
-      const next = reply.body as unknown as Next;
-      const host = this.#host();
-      if (arrivalOf(next, host) === "after") this.warnOnce("missed", next.missed);
+      this.warnOnce("next", body.warning);
+      this.warnOnce("missed", body.missed);
 
-      const decision = decide(next, host);
-      if (this.#lastRun === "just_failed") this.#lastRun = "failed";
-      if (decision.kind === "retry") return;
-      await sleep(decision.afterMs, signal);
-      if (decision.kind === "wait") continue;
-      this.#awaitedTick = decision.tick;
-      return;
+      const step = body.step as Step;
+      await this.#timer.sleep(step.after_ms, signal);
+      if (step.begin_tick_unix_ms !== undefined) return step.begin_tick_unix_ms;
     }
+    return undefined;
   }
 
-  /** Notes that `begin` has answered for a tick. If the lock stayed busy, its answer names none. */
-  markHandled(tick = this.#awaitedTick): void {
+  /** Notes that `begin` has answered for a tick. */
+  markHandled(tick: number): void {
     this.#handledTick = Math.max(this.#handledTick, tick);
   }
 
-  /** The run counts as failed until `markRunSucceeded`. */
-  markRunEnded(): void {
-    this.#sinceRun = new Stopwatch();
-    this.#lastRun = "just_failed";
-  }
-
-  markRunSucceeded(): void {
-    this.#lastRun = "succeeded";
+  /** Awaits a run, and notes how it has ended. */
+  async record(run: Promise<void>): Promise<void> {
+    let failed = true;
+    try {
+      await run;
+      failed = false;
+    } finally {
+      this.#lastRun = { sinceEndMs: this.#timer.stopwatch(), failed };
+    }
   }
 
   /** The service repeats its warnings at each tick. */
@@ -71,14 +68,15 @@ export class Ticks {
     warn(warning);
   }
 
-  #host(): Host {
-    return {
-      handledTick: this.#handledTick,
-      sinceStartMs: this.#started.elapsedMs,
-      lastRun: this.#lastRun,
-      sinceRunMs: this.#sinceRun?.elapsedMs,
-      waitMs: this.#waitMs,
+  #request(): object {
+    const run = this.#lastRun;
+    const timer = {
+      started_ms_ago: Math.ceil(this.#sinceStartMs()),
+      handled_tick_unix_ms: this.#handledTick,
+      last_run: run && { ended_ms_ago: Math.floor(run.sinceEndMs()), failed: run.failed },
+      wait_ms: this.#waitMs,
     };
+    return { ...this.#fields, strict: !this.#isAccepted, timer };
   }
 }
 
@@ -90,10 +88,4 @@ export function localTimeZone(): string {
   const minutes = -new Date().getTimezoneOffset();
   if (minutes === 0) return "UTC";
   return `${minutes < 0 ? "-" : "+"}${new Date(Math.abs(minutes) * 60_000).toISOString().slice(11, 16)}`;
-}
-
-async function sleep(milliseconds: number, signal: AbortSignal): Promise<void> {
-  const began = new Stopwatch();
-  const leftMs = () => milliseconds - began.elapsedMs;
-  while (leftMs() > 0 && !signal.aborted) await pause(Math.min(Math.ceil(leftMs()), READ_CLOCKS_MS), signal);
 }

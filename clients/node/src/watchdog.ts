@@ -1,13 +1,18 @@
 import { Alarm } from "./alarm.js";
-import { FencepostError, LeaseLostError, messageOf } from "./errors.js";
-import { type Grant, parseGrant } from "./grant.js";
+import type { Endpoint } from "./endpoint.js";
+import { FencepostError, LeaseLostError, markCausedByClose, messageOf } from "./errors.js";
+import { type Grant, noticeMsOf, type Validity } from "./grant.js";
+import { Renewal } from "./renewal.js";
 import { RETRY_MS } from "./stopwatch.js";
-import { type Endpoint, TIMEOUT_MS } from "./transport.js";
+import { TIMEOUT_MS } from "./transport.js";
 
-/** The holder learns of a loss this long before the store can free the lock, or a fifth of the TTL if that is less. */
-const MAX_NOTICE_MS = 2000;
 /** Near `maxHoldMs` each renewal grants less, and the pauses would shrink to nothing. */
 const MIN_PAUSE_MS = 10;
+/** A renewal can come up to this share of its pause early, to join a batch. */
+const EARLY_SHARE = 1 / 8;
+
+/** What a lease needs of its watchdog, or of a group of them. */
+export type Watch = Omit<Watchdog, "mute"> & Partial<Pick<Watchdog, "mute">>;
 
 /**
  * Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. A single alarm calls
@@ -16,17 +21,22 @@ const MIN_PAUSE_MS = 10;
  */
 export class Watchdog {
   /** Called at the loss, before the signal aborts. */
-  onLoss: (() => void) | undefined;
+  onLoss: ((loss: LeaseLostError) => void) | undefined;
   /** Whether the client has closed and stopped waiting for the holder. */
   hasGivenUp = false;
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #noticeMs: number;
+  readonly #endsWithService: boolean;
+  /** Created at its first use, because most leases are released before. */
+  #renewal: Renewal | undefined;
   /** Created at its first use, because most work never reads the signal. */
   #aborter: AbortController | undefined;
-  #grant: Grant;
+  #grant: Validity;
   /** When the next renewal is due, counted from `#grant.sent`. Infinite during a renewal. */
   #renewAtMs = Infinity;
+  /** How much earlier it may come. It is a power of two, so that leases with similar pauses have the same. */
+  #gridMs = 1;
   #lastError: unknown;
   #loss: LeaseLostError | undefined;
   #alarm: Alarm | undefined;
@@ -37,14 +47,22 @@ export class Watchdog {
   constructor(endpoint: Endpoint, identity: object, grant: Grant) {
     this.#endpoint = endpoint;
     this.#identity = identity;
-    this.#noticeMs = Math.min(grant.validityMs / 5, MAX_NOTICE_MS);
+    this.#noticeMs = noticeMsOf(grant);
+    this.#endsWithService = grant.endsWithService;
     this.#grant = grant;
   }
 
-  /** After a wait, the client does not know when the lease began. Then a renewal must confirm it first. */
-  async start(): Promise<void> {
-    const isOld = this.#grant.sent.elapsedMs > this.#grant.validityMs / 3;
-    this.#accept(isOld ? await this.#endpoint.failOver(() => this.#requestRenewal(TIMEOUT_MS)) : this.#grant);
+  /** After a wait, the client does not know when the lease began. Then it must `confirm` the lease before `start`. */
+  get needsConfirmation(): boolean {
+    return this.#grant.sent.elapsedMs > this.#grant.validityMs / 3;
+  }
+
+  async confirm(): Promise<void> {
+    this.#grant = await this.#endpoint.failOver(() => this.#requestRenewal(TIMEOUT_MS));
+  }
+
+  start(): void {
+    this.#accept(this.#grant);
     this.#running = true;
     this.#tick();
     if (this.#loss) throw this.#loss;
@@ -65,7 +83,7 @@ export class Watchdog {
   /** Ends the renewals, and reports a loss, because the client has closed. */
   giveUp(): void {
     this.hasGivenUp = true;
-    this.#lose(this.#lossBecause("its client was closed"));
+    this.#lose(markCausedByClose(this.#lossBecause("its client was closed")));
     this.stop();
   }
 
@@ -99,30 +117,20 @@ export class Watchdog {
   #tick(): void {
     this.#alarm?.cancel();
     if (this.poll() || !this.#running) return;
-    if (this.#grant.sent.elapsedMs >= this.#renewAtMs) this.#enqueueOrOvertake();
-    const pauseMs = Math.min(this.#renewAtMs - this.#grant.sent.elapsedMs, this.remainingMs);
-    this.#alarm = new Alarm(pauseMs, () => this.#tick());
+    const elapsedMs = this.#grant.sent.elapsedMs;
+    if (elapsedMs >= this.#renewAtMs - this.#gridMs) void this.#renew();
+    const untilRenewalMs = this.#renewAtMs - elapsedMs;
+    const untilLossMs = this.#grant.validityMs - this.#noticeMs - elapsedMs;
+    const gridMs = untilRenewalMs < untilLossMs ? this.#gridMs : 1;
+    this.#alarm = new Alarm("lease", Math.min(untilRenewalMs, untilLossMs), () => this.#tick(), gridMs);
   }
 
-  /**
-   * A renewal waits for its turn for a quarter of the time that is left, so that others which hang cannot cost it its
-   * lease (R1). It never waits if it is how the holder learns that the service has died.
-   */
-  #enqueueOrOvertake(): void {
-    if (!this.#grant.endsWithService && this.#endpoint.transport.renewals.enqueueIfFull(this.#atTurn)) {
-      this.#renewAtMs = this.#grant.sent.elapsedMs + this.remainingMs / 4;
-    } else {
-      void this.#renew();
-    }
+  /** Renews the lease before its time. */
+  async renewNow(): Promise<void> {
+    if (this.#running) await this.#renew();
   }
-
-  readonly #atTurn = (): void => {
-    if (this.#running && !this.poll()) void this.#renew();
-  };
 
   async #renew(): Promise<void> {
-    const { renewals } = this.#endpoint.transport;
-    renewals.begin(this.#atTurn);
     this.#renewAtMs = Infinity;
     try {
       // If this connection is dead, there is time left to try another one.
@@ -130,26 +138,31 @@ export class Watchdog {
       if (!this.poll()) this.#accept(grant);
     } catch (error) {
       this.#lastError = error;
-      this.#renewAtMs = this.#grant.sent.elapsedMs + RETRY_MS;
+      this.#planRenewal(this.#grant.sent.elapsedMs, RETRY_MS);
       if (error instanceof LeaseLostError) {
         this.#lose(error);
-      } else if (this.#grant.endsWithService && error instanceof FencepostError && error.code === "unreachable") {
+      } else if (this.#endsWithService && error instanceof FencepostError && error.code === "unreachable") {
         this.#lose(this.#lossBecause(`it ends with the service (${error.message})`));
       }
     }
-    renewals.end();
     this.#tick();
   }
 
-  async #requestRenewal(timeoutMs: number): Promise<Grant> {
-    return parseGrant(await this.#endpoint.post("renew", this.#identity, { timeoutMs }));
+  #requestRenewal(timeoutMs: number): Promise<Validity> {
+    this.#renewal ??= new Renewal(this.#endpoint, this.#identity);
+    return this.#renewal.request(timeoutMs);
   }
 
-  #accept(grant: Grant): void {
+  #accept(grant: Validity): void {
     const pauseMs = Math.max(grant.validityMs / 3, MIN_PAUSE_MS);
     this.#grant = grant;
     this.#lastError = undefined;
-    this.#renewAtMs = grant.endsWithService ? Math.min(pauseMs, RETRY_MS) : pauseMs;
+    this.#planRenewal(0, this.#endsWithService ? Math.min(pauseMs, RETRY_MS) : pauseMs);
+  }
+
+  #planRenewal(fromMs: number, pauseMs: number): void {
+    this.#renewAtMs = fromMs + pauseMs;
+    this.#gridMs = 2 ** Math.floor(Math.log2(pauseMs * EARLY_SHARE));
   }
 
   #lossBecause(reason: string): LeaseLostError {
@@ -161,7 +174,7 @@ export class Watchdog {
     if (!this.#running) return;
     this.#running = false;
     this.#loss = loss;
-    this.onLoss?.();
+    this.onLoss?.(loss);
     if (!this.#isMuted) this.abort(loss);
   }
 }

@@ -18,17 +18,29 @@ export function optionsAndWork<Options extends object, Held, T>(
   first: Options,
   second: Work<Held, T> | undefined,
 ): [Options, Work<Held, T>] {
-  const hasOnlyWork = typeof first === "function" && second === undefined;
-  const work = hasOnlyWork ? (first as Work<Held, T>) : second;
+  const work = workOf(first, second);
+  return [optionsOf(second ? first : undefined), withoutGenerator(work)];
+}
+
+/** Returns the work of such a call, which comes first if there are no options. */
+export function workOf<Given>(first: object, second: Given | undefined): Given {
+  const work = second === undefined ? first : second;
   if (typeof work !== "function") {
     throw failure("invalid", "the work is not a function; pass the name, then any options, and then the work");
   }
-  return [optionsOf(hasOnlyWork ? undefined : first), withoutGenerator(work)];
+  if (types.isGeneratorFunction(work)) throw failure("invalid", GENERATOR);
+  return work as Given;
 }
 
-/** Refuses a generator function at once, and an ordinary function when it has only created a generator. */
-function withoutGenerator<Held, T>(work: Work<Held, T>): Work<Held, T> {
-  if (types.isGeneratorFunction(work)) throw failure("invalid", GENERATOR);
+/** For the calls that only take a lock. They would keep it, and never run the work. */
+export function refuseWork(call: string, advice: string, ...given: unknown[]): void {
+  if (given.some((each) => typeof each === "function")) {
+    throw failure("invalid", `${call} runs no function, so it has taken no lock; ${advice}`);
+  }
+}
+
+/** Refuses an ordinary function when it has only created a generator. */
+export function withoutGenerator<Held, T>(work: Work<Held, T>): Work<Held, T> {
   return (held) => {
     const result = work(held);
     if (isGenerator(result)) throw failure("invalid", GENERATOR);

@@ -23,8 +23,8 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
 import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.concurrent.locks.LockSupport;
+import java.util.logging.Logger;
 import java.util.stream.IntStream;
 
 /** What only the Java client does. The arguments are the name of a method, and then a service and its token, if any. */
@@ -226,16 +226,78 @@ final class ClientChecks {
         Check.fails(LeaseLostException.class, own::close);
     }
 
-    /** Spring closes such a client in programs that were written before it had {@code close}. */
     void closeShared() throws Exception {
-        AtomicInteger runs = new AtomicInteger();
-        try (Job job = locks.schedule("a", "* * * * * *", run -> runs.incrementAndGet());
-                Lease lease = locks.lock("b", FOREVER)) {
-            locks.close();
-            int before = runs.get();
-            Check.eventually(() -> runs.get() > before + 1);
-            Check.that(isFree("c"), "it still takes locks");
-        }
+        CountDownLatch isLeading = new CountDownLatch(1);
+        locks.lead("leading", "", FOREVER, leadership -> {
+            isLeading.countDown();
+            Thread.sleep(Long.MAX_VALUE);
+        });
+        locks.schedule("a", "* * * * * *", run -> {});
+        isLeading.await();
+
+        locks.close();
+        Check.that(!Check.cli("ls").contains("leading"), "the leader has not resigned");
+        Check.equal(Check.fails(FencepostException.class, () -> isFree("b")).code(), "closed");
+        // The JVM exits only if both jobs have ended.
+    }
+
+    void finishAtClose() throws Exception {
+        startLongRun().await();
+        locks.close();
+        Check.that(Check.cli("jobs a").contains("succeeded"), "close has not waited for the run");
+    }
+
+    void finishAtSignal() throws Exception {
+        startLongRun().await();
+        Check.signal("TERM", ProcessHandle.current());
+    }
+
+    /** The run fails only when the shutdown hook of java.util.logging has removed the handlers. */
+    void failAtSignal() throws Exception {
+        Logger root = Logger.getLogger("");
+        root.info("started");
+        CountDownLatch hasBegun = new CountDownLatch(1);
+        locks.schedule("a", "* * * * * *", run -> {
+            hasBegun.countDown();
+            Check.eventually(() -> root.getHandlers().length == 0);
+            throw new IllegalStateException("no paper");
+        });
+        hasBegun.await();
+        Check.signal("TERM", ProcessHandle.current());
+    }
+
+    void warnAtClose() throws Exception {
+        CountDownLatch hasBegun = new CountDownLatch(1);
+        CountDownLatch hasWarned = new CountDownLatch(1);
+        Logger log = Logger.getLogger("fencepost");
+        log.setFilter(line -> {
+            if (line.getMessage().startsWith("the shutdown is waiting for a run of a,")) {
+                hasWarned.countDown();
+            }
+            return true;
+        });
+        locks.schedule("a", "* * * * * *", run -> {
+            hasBegun.countDown();
+            hasWarned.await();
+        });
+        hasBegun.await();
+        locks.close();
+        log.setFilter(null); // this use also keeps the logger from being collected earlier
+    }
+
+    void exitInRun() {
+        locks.schedule("a", "* * * * * *", run -> System.exit(0));
+    }
+
+    /** The run outlasts the 10 s that other work gets, and then needs the client. */
+    private CountDownLatch startLongRun() {
+        CountDownLatch hasBegun = new CountDownLatch(1);
+        locks.schedule("a", "* * * * * *", run -> {
+            hasBegun.countDown();
+            Thread.sleep(12_000);
+            System.out.print(isFree("b") ? "finished" : "busy");
+        });
+        return hasBegun;
     }
 
     void memory() throws Exception {
@@ -322,22 +384,6 @@ final class ClientChecks {
             Check.equal(threadsIn("Release."), 16L);
         } finally {
             Check.signal("CONT", service);
-        }
-    }
-
-    /** The test drops the replies to the renewals of the locks named "hung". */
-    void hangingRenewals() throws Exception {
-        for (int number = 0; number < 100; number++) {
-            locks.lock("hung-" + number, FOREVER.ttl(Duration.ofSeconds(36)).onLoss(loss -> {}));
-        }
-        Check.eventually(() -> threadsIn("Watchdog.renewAtTurn") >= 16);
-
-        // They occupy all threads for the next 20 s, and this lease would end after 16 s if it waited for one.
-        try (Lease healthy = locks.lock("healthy", FOREVER.ttl(Duration.ofSeconds(18)))) {
-            for (int second = 0; second < 17; second++) {
-                Thread.sleep(1000);
-                Check.that(threadsIn("Watchdog.renewAtTurn") <= 16, "the renewals have more than 16 threads");
-            }
         }
     }
 

@@ -25,9 +25,7 @@ final class Decisions {
     private static Object decide(String subject, JsonElement event, JsonElement state) {
         if (subject.equals("mask")) {
             return Masking.masked(event.getAsString());
-        } else if (subject.equals("retry")) {
-            return Retry.decide(GSON.fromJson(event, Retry.Failure.class), GSON.fromJson(state, Retry.Wait.class));
         }
-        return Decision.decide(new Decision.Next(event.getAsJsonObject()), GSON.fromJson(state, Decision.Host.class));
+        return Retry.decide(GSON.fromJson(event, Retry.Failure.class), GSON.fromJson(state, Retry.Wait.class));
     }
 }

@@ -68,7 +68,7 @@ final class Driver extends Thread {
             if (command.has("url")) {
                 call.start();
             } else if (text(command, "do").equals("cancel")) {
-                call.interrupt();
+                call.cancel();
             } else {
                 call.steps.add(command);
             }
@@ -96,6 +96,16 @@ final class Driver extends Thread {
         }
     }
 
+    /** Returns only once a scheduled job is closed, so that a later step cannot let it begin another run. */
+    private void cancel() {
+        interrupt();
+        if (text(start, "do").equals("schedule")) {
+            // `Job.close` may wait for the run, so we cannot await its return. It joins the job's thread only after it
+            // has ended the rounds, and nothing else shows that from outside.
+            Check.eventually(() -> !isAlive() || List.of(getStackTrace()).toString().contains("Thread.join"));
+        }
+    }
+
     private String call() throws IOException, GeneralSecurityException, InterruptedException {
         List<String> urls = new ArrayList<>(List.of(text(start, "url")));
         if (start.has("others")) {
@@ -104,6 +114,9 @@ final class Driver extends Thread {
         Fencepost.Builder builder = Fencepost.builder(urls).token(text(start, "token")).client(text(start, "label"));
         if (start.has("ca")) {
             builder.httpClient(trusting(text(start, "ca")));
+        }
+        if (start.has("metricGroups")) {
+            builder.metricGroups(GSON.fromJson(start.get("metricGroups"), String[].class));
         }
         Fencepost locks = start.has("isStore") ? builder.program(Path.of(PROGRAM)).open() : builder.build();
         String name = text(start, "name");
@@ -156,6 +169,11 @@ final class Driver extends Thread {
                 return locks.withLock(name, options, lease -> Long.toString(lease.fence()));
             case "leader":
                 return locks.leader(name).map(leader -> leader.term() + " " + leader.value()).orElse("nobody");
+            case "holders":
+                return String.join(",", locks.holders(name).stream()
+                        .map(holder -> holder.client() + " " + holder.since().toEpochMilli()).toList());
+            case "metrics":
+                return Fencepost.metrics();
             case "lead":
                 return closeAtCancel(locks.lead(name, "", options, this::followSteps));
             case "schedule":
@@ -330,7 +348,7 @@ final class Driver extends Thread {
                 case "attempts" -> options.attempts(given.get(option).getAsInt());
                 case "retryPauseMs" -> options.retryPause(time(given, option));
                 case "allowedDelayMs" -> options.allowedDelay(time(given, option));
-                case "succeedAfterStop" -> options.succeedAfterStop();
+                case "succeedAfterStop" -> given.get(option).getAsBoolean() ? options.succeedAfterStop() : options;
                 default -> options;
             };
         }

@@ -57,57 +57,57 @@ final class SpringChecks {
     }
 
     void transfers() throws Exception {
-        Transfers around = context.getBean("transfersBean", Transfers.class);
-        Transfers inside = context.getBean("insideTransfers", Transfers.class);
-        List<Future<?>> users = new ArrayList<>();
-        for (int user = 0; user < 4; user++) {
-            users.add(Check.onAnotherThread(() -> {
-                for (int turn = 0; turn < 5; turn++) {
-                    around.transfer(1, 2, 1);
-                    inside.transfer(1, 2, 1);
-                }
-            }));
-        }
-        for (Future<?> user : users) {
-            user.get();
+        for (String recipe : List.of("transfersBean", "insideTransfers")) {
+            Transfers transfers = context.getBean(recipe, Transfers.class);
+            List<Future<?>> users = new ArrayList<>();
+            for (int user = 0; user < 4; user++) {
+                users.add(Check.onAnotherThread(() -> {
+                    for (int turn = 0; turn < 5; turn++) {
+                        transfers.transfer(1, 2, 1);
+                    }
+                }));
+            }
+            for (Future<?> user : users) {
+                user.get();
+            }
         }
         Check.equal(balances(1, 2), List.of(60, 140));
 
         Check.fails(IllegalTransactionStateException.class, () -> {
             context.getBean(TransactionLocks.class).lockUntilCommit("accounts/1");
         });
-        context.getBean(TransactionTemplate.class).executeWithoutResult(transaction -> {
-            Check.fails(IllegalTransactionStateException.class, () -> around.transfer(1, 2, 1));
-        });
     }
 
-    /** Each recipe loses its locks twice: while a write waits for a row, and while the commit waits for a trigger. */
+    /** One lock is lost while a write waits for a row, and another while the commit waits for a trigger. */
     void losses() throws Exception {
-        Transfers around = context.getBean("transfersBean", Transfers.class);
         Transfers inside = context.getBean("insideTransfers", Transfers.class);
         Connection blocker = context.getBean(DataSource.class).getConnection();
         blocker.setAutoCommit(false);
         blocker.createStatement().execute("SELECT pg_advisory_xact_lock(1) FROM accounts WHERE id <= 6 FOR UPDATE");
-        Future<?> aroundWriting = Check.onAnotherThread(() -> around.transfer(3, 4, 10));
-        Future<?> insideWriting = Check.onAnotherThread(() -> inside.transfer(5, 6, 10));
-        Future<?> aroundCommitting = Check.onAnotherThread(() -> around.transfer(7, 8, 10));
-        Future<?> insideCommitting = Check.onAnotherThread(() -> inside.transfer(9, 10, 10));
-        Check.eventually(() -> numbers("SELECT pid FROM pg_locks WHERE NOT granted").size() == 4);
+        Future<?> writing = Check.onAnotherThread(() -> inside.transfer(5, 6, 10));
+        Future<?> committing = Check.onAnotherThread(() -> inside.transfer(7, 8, 10));
+        Check.eventually(() -> numbers("SELECT pid FROM pg_locks WHERE NOT granted").size() == 2);
 
         // This lock is renewed after the others, so its loss shows that the client knows of theirs.
-        List.of(3, 5, 7, 9).forEach(id -> Check.cli("break accounts/" + id));
+        List.of(5, 7).forEach(id -> Check.cli("break accounts/" + id));
         CompletableFuture<LeaseLostException> lastLoss = new CompletableFuture<>();
         context.getBean(Fencepost.class).lock("last", Options.tryOnce().onLoss(lastLoss::complete));
         Check.cli("break last");
         lastLoss.get();
         blocker.close();
 
-        aroundCommitting.get();
-        insideCommitting.get();
-        Check.fails(LeaseLostException.class, aroundWriting::get);
-        Check.fails(LeaseLostException.class, insideWriting::get);
-        Check.equal(balances(3, 10), List.of(100, 100, 100, 100, 90, 110, 90, 110));
+        committing.get();
+        Check.fails(LeaseLostException.class, writing::get);
+        Check.equal(balances(5, 8), List.of(100, 100, 90, 110));
         Check.that(!Check.cli("ls").contains("accounts/"), "a lock has stayed behind");
+    }
+
+    void reprice() throws Exception {
+        context.getBean(Repricing.class).reprice(1001);
+    }
+
+    void fenced() throws Exception {
+        context.getBean(FencedChecks.class).run();
     }
 
     void crashAfterPayment() throws Exception {
@@ -258,8 +258,11 @@ class Jpa {
         entities.setDataSource(pool);
         entities.setJpaVendorAdapter(new EclipseLinkJpaVendorAdapter());
         entities.setPackagesToScan("none"); // or Spring would ask for a persistence.xml
-        entities.setPersistenceUnitPostProcessors(unit -> unit.addManagedClassName(Account.class.getName()));
-        entities.setJpaPropertyMap(Map.of("eclipselink.weaving", "false", "eclipselink.cache.shared.default", "false"));
+        entities.setPersistenceUnitPostProcessors(unit -> {
+            List.of(Account.class, Order.class).forEach(type -> unit.addManagedClassName(type.getName()));
+        });
+        entities.setJpaPropertyMap(Map.of("eclipselink.weaving", "false", "eclipselink.cache.shared.default", "false",
+                "eclipselink.logging.level", "OFF")); // it would write to the standard output
         return entities;
     }
 

@@ -6,7 +6,7 @@ import { readFileSync } from "node:fs";
 import { Agent } from "node:https";
 import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
-import { BusyError, Fencepost, FencepostError, type Leadership, type Lease, type Run } from "fencepost";
+import { BusyError, Fencepost, FencepostError, type Leadership, type Lease, metrics, type Run } from "fencepost";
 import type { Command, Event, Start, Step } from "../src/protocol.js";
 
 type Report = (event: Event["event"], fields?: object) => void;
@@ -34,11 +34,13 @@ for await (const line of createInterface(process.stdin)) {
 }
 
 async function call(id: number, start: Start, report: Report): Promise<string> {
-  const { name, url, others = [], token, label: client, ca } = start;
+  const { name, url, others = [], token, label: client, ca, metricGroups } = start;
   const cancel = new AbortController();
   steps.on(`${id}`, (step: Step) => step.do === "cancel" && cancel.abort(new Error("Cancelled")));
   const agent = ca ? new Agent({ ca: readFileSync(ca) }) : undefined;
-  const locks = start.isStore ? await Fencepost.open(url) : new Fencepost([url, ...others], { token, client, agent });
+  const locks = start.isStore
+    ? await Fencepost.open(url, { metricGroups })
+    : new Fencepost([url, ...others], { token, client, agent });
   const options = { ...start.options, signal: cancel.signal };
   const work = (lease: Lease) => followSteps(id, lease, report);
   switch (start.do) {
@@ -82,6 +84,10 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       const leader = await locks.leader(name);
       return leader ? `${leader.term} ${leader.value}` : "nobody";
     }
+    case "holders":
+      return (await locks.holders(name)).map((holder) => `${holder.client} ${holder.since?.getTime()}`).join();
+    case "metrics":
+      return metrics();
     case "lead":
       return locks.lead(name, options, work).then(() => "stopped");
     case "schedule":

@@ -1,13 +1,23 @@
-// scripts/testing/test-clients appends the fenced write of docs/languages/node.md. The arguments are a service and its
-// token.
+// What the fenced writes of docs/languages/node.md take for granted. scripts/testing/test-clients appends the first
+// example to a copy of this file for each library. The argument is a store.
 
-import { text } from "node:stream/consumers";
-import { Fencepost } from "fencepost";
+import { readFileSync } from "node:fs";
+import { sql } from "drizzle-orm";
+import { bigint, integer, pgTable } from "drizzle-orm/pg-core";
 
-const [url = "", token] = process.argv.slice(2);
-export const locks = new Fencepost(url, { token });
+export type Shop = { orders: { id: number; total: number } };
 
+export const orders = pgTable("orders", {
+  id: integer().primaryKey(),
+  total: integer().notNull(),
+  fence: bigint({ mode: "bigint" }).notNull().default(sql`0`),
+});
+
+/** Blocks the event loop until the standard input ends. That has the new total, and for how long the clock then jumps. */
 export async function reprice(total: number): Promise<number> {
   console.log(`read ${total}`);
-  return Number(await text(process.stdin));
+  const [price = 0, blockedMs = 0] = readFileSync(0, "utf8").split(" ").map(Number);
+  const { now } = Date;
+  Date.now = () => now() + blockedMs;
+  return price;
 }

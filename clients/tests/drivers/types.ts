@@ -1,6 +1,10 @@
 // The types of the calls that take work. The type check is the test.
 
-import { Fencepost, type Lease, type LockOptions } from "fencepost";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { Fencepost, type Lease, type LockOptions, transactionLock } from "fencepost";
+import type { Kysely, Transaction } from "kysely";
+import type pg from "pg";
+import { orders, type Shop } from "./manual-fenced.js";
 
 type Same<A, B> = [A, B] extends [B, A] ? true : false;
 interface Contact {
@@ -59,4 +63,28 @@ export class Prefixed extends Fencepost {
 
 export function double(lease: Lease): Pick<Fencepost, "withLock"> {
   return { withLock: async (_name, _options, work) => work(lease) };
+}
+
+export async function checkFenced(locks: Fencepost, pool: pg.Pool, client: pg.Client, kysely: Kysely<Shop>) {
+  const row = { lock: "orders/1", table: "orders", key: { id: 1 } };
+  const db = drizzle(pool, { schema: { orders } });
+  const ofPool = await locks.fenced(pool, row, (tx) => tx);
+  const ofClient = await locks.fenced(client, [row], { waitMs: 0 }, (tx) => tx);
+  const ofDrizzle = await locks.fenced(db, row, (tx) => tx.query.orders.findFirst());
+  const ofKysely = await locks.fenced(kysely, row, (tx) => tx);
+  const same: [
+    Same<typeof ofPool, pg.PoolClient>,
+    Same<typeof ofClient, pg.Client>,
+    Same<typeof ofDrizzle, typeof orders.$inferSelect | undefined>,
+    Same<typeof ofKysely, Transaction<Shop>>,
+  ] = [true, true, true, true];
+
+  await transactionLock(ofKysely, "a");
+  // @ts-expect-error no transaction is open
+  await transactionLock(db, "a");
+  // @ts-expect-error no transaction is open
+  await transactionLock(kysely, "a");
+  // @ts-expect-error a transaction is open
+  await db.transaction((tx) => locks.fenced(tx, row, () => {}));
+  return same;
 }

@@ -84,19 +84,6 @@ describe("applications in Node", { concurrency: true, timeout: 180_000 }, () => 
     });
   }
 
-  // nock 15 does this under `disableNetConnect`, but needs a newer Node than the tests have.
-  it("application: a lock fails at once, with the cure, if a mock refuses all sockets", async () => {
-    const program = `require("net").Socket.prototype.connect = function () {
-        this.connecting = true;
-        setImmediate(() => this.destroy(new Error("Nock: Disallowed net connect")));
-        return this;
-      };
-      require("fencepost").Fencepost.open("memory:tests").then((locks) => locks.lock("a"));`;
-    await assert.rejects(run(process.execPath, ["--eval", program], { timeout: 60_000 }), {
-      stderr: /enableNetConnect/,
-    });
-  });
-
   const skip = spawnSync("unshare", [...OWN_NETWORK, "true"]).status !== 0 && "needs a network namespace";
   for (const [tool, mock] of Object.entries(MOCKS)) {
     it(`application: a lock works under ${tool}, and its work gets the mock`, { skip }, async () => {

@@ -9,7 +9,9 @@ import { FAULTS } from "./faults.js";
 import { FEATURES } from "./features.js";
 import { JOB_OPERATIONS } from "./job-operations.js";
 import { MANUAL } from "./manual.js";
+import { METRICS } from "./metrics.js";
 import { OUTAGES } from "./outages.js";
+import { OUTDATED } from "./outdated.js";
 import { PASSWORDS } from "./passwords.js";
 import { RELEASES } from "./releases.js";
 import { RESTARTS } from "./restarts.js";
@@ -52,7 +54,7 @@ describe("both clients", () => {
   );
   // These would use up the margins of the others.
   describe("cases that keep the machine busy", { concurrency: 3 }, () =>
-    define({ ...MANUAL, ...PASSWORDS, ...CANCELLING }),
+    define({ ...MANUAL, ...PASSWORDS, ...CANCELLING, ...METRICS, ...OUTDATED }),
   );
   describe("cases that need the machine for themselves", () => define(CROWDS));
 });

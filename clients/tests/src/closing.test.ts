@@ -1,7 +1,7 @@
 // `close` in Node.
 
 import assert from "node:assert/strict";
-import { EventEmitter, once } from "node:events";
+import { EventEmitter, on, once } from "node:events";
 import { readdirSync, readFileSync } from "node:fs";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -9,6 +9,7 @@ import { setFlagsFromString } from "node:v8";
 import { runInNewContext } from "node:vm";
 import { Worker } from "node:worker_threads";
 import { Fencepost, type Lease } from "fencepost";
+import { oneNearTick, outcomes } from "./schedules.js";
 import { eventually, read, Servers, who } from "./servers.js";
 
 /** The child processes of all threads, zombies too. */
@@ -109,6 +110,97 @@ describe("close", { timeout: 180_000 }, () => {
     assert(Date.now() - closedAt < 20_000, "it has tried for the rest of its TTL");
   });
 
+  it("close: it waits for a run that nobody would repeat, which can still use the client", async (test) => {
+    const service = await new Servers(test).service("memory:finishing");
+    const locks = new Fencepost(service.url, { token: service.token });
+    const working = new EventEmitter();
+    const job = locks.schedule("a", { cron: "* * * * * *" }, async ({ signal }) => {
+      working.emit("begun");
+      for await (const [warning] of on(process, "warning", { signal })) {
+        if (String(warning).includes("the shutdown is waiting for a run of a;")) break;
+      }
+      await sleep(2000, undefined, { signal }); // other work gets only the 10 s until that warning
+      await locks.withLock("b", () => {});
+    });
+    await once(working, "begun");
+    await locks.close();
+    assert.deepEqual(await outcomes(service), ["succeeded"]);
+    await job;
+  });
+
+  it("close: a run that returns after the job's own signal is undisturbed, but no success", async (test) => {
+    const service = await new Servers(test).service("memory:half");
+    await using locks = new Fencepost(service.url, { token: service.token });
+    const stop = new AbortController();
+    await locks.schedule("a", { cron: "* * * * * *", signal: stop.signal }, ({ signal }) => {
+      stop.abort();
+      signal.throwIfAborted();
+    });
+    assert.match(JSON.stringify(await read(service, "/v1/jobs/a")), /returned after/);
+  });
+
+  it("close: it stops leaders first, since a run may wait for their locks", async (test) => {
+    const service = await new Servers(test).service("memory:leaders-first");
+    const locks = new Fencepost(service.url, { token: service.token });
+    let holding = 0;
+    const hold = ({ name, signal }: Lease) =>
+      locks.withLock(`of-${name}`, () => {
+        holding++;
+        return once(signal, "abort");
+      });
+    const leaders = [locks.lead("x", hold), locks.withLeadership("y", hold)];
+    await eventually(() => holding === 2);
+    const working = new EventEmitter();
+    const job = locks.schedule("a", { cron: "* * * * * *" }, () => {
+      working.emit("begun");
+      return locks.withSeveral(["of-x", "of-y"], () => {});
+    });
+    await once(working, "begun");
+    await Promise.all([locks.close(), job, ...leaders]);
+    assert.deepEqual(await outcomes(service), ["succeeded"]);
+  });
+
+  it("close: it reports a run's real loss, and stops waiting for a run that calls it too", async (test) => {
+    const service = await new Servers(test).service("memory:meanwhile");
+    const errors: unknown[] = [];
+    const onError = (error: unknown) => errors.push(error);
+    const closeDuring = async (name: string, options: object, work: (locks: Fencepost, run: Lease) => unknown) => {
+      const locks = new Fencepost(service.url, { token: service.token });
+      const steps = new EventEmitter();
+      const running = locks.schedule(name, { cron: "* * * * * *", onError, ...options }, async (run) => {
+        await once(steps, "closing");
+        await work(locks, run);
+      });
+      await eventually(() => steps.listenerCount("closing") === 1);
+      const closed = locks.close();
+      steps.emit("closing");
+      await Promise.all([closed, running]);
+    };
+
+    await closeDuring("a", {}, (locks) => locks.close());
+    assert.equal(errors.length, 0, "the loss that close itself causes was reported");
+    await closeDuring("b", { maxHoldMs: 3000 }, (_, { signal }) => signal.aborted || once(signal, "abort"));
+    assert.match(String(errors), /LeaseLostError/);
+  });
+
+  it("close: it does not wait for the run that has called it, or for one on a memory: store", async (test) => {
+    const service = await new Servers(test).service("memory:inside");
+    const locks = new Fencepost(service.url, { token: service.token });
+    await locks.schedule("a", { cron: "* * * * * *" }, async () => {
+      await sleep(1);
+      await locks.close();
+    });
+
+    const inMemory = await Fencepost.open("memory:left-behind");
+    const working = new EventEmitter();
+    const job = inMemory.schedule("a", { cron: "* * * * * *" }, ({ signal }) => {
+      working.emit("begun");
+      return once(signal, "abort");
+    });
+    await once(working, "begun");
+    await Promise.all([inMemory.close(), job]);
+  });
+
   it("close: it ends waits, leaders and jobs, and releases a lock only after its work", async (test) => {
     const service = await new Servers(test).service("memory:closing");
     const errors: unknown[] = [];
@@ -124,12 +216,13 @@ describe("close", { timeout: 180_000 }, () => {
       const { holders } = await who(service, lease.name);
       holdersAtStop += holders.length;
     };
+    const repeatable = { cron: oneNearTick(), attempts: 2, onError };
     const calls = Promise.all([
       assert.rejects(locks.lock("busy"), { code: "closed" }),
       locks.withLeadership("serving", work),
       locks.lead("leading", { onError }, work),
-      locks.schedule("running", { cron: "* * * * * *", onError }, work),
-      locks.schedule("finishing", { cron: "* * * * * *", succeedAfterStop: true, onError }, work),
+      locks.schedule("running", repeatable, work),
+      locks.schedule("finishing", { ...repeatable, succeedAfterStop: true }, work),
       locks.schedule("sleeping", { cron: "0 0 29 2 *", onError }, work),
     ]);
     await eventually(async () => working === 4 && (await who(service, "busy")).waiters.length === 1);

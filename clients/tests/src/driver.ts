@@ -36,10 +36,10 @@ export class Driver {
   }
 
   start(what: Start["do"], target: Target, name: string, options: Options = {}): Call {
-    const { url, others, isStore, token, label, ca } = target;
+    const { url, others, isStore, metricGroups, token, label, ca } = target;
     const id = this.#calls++;
     const send = (command: object) => this.process.stdin.write(`${JSON.stringify({ id, ...command })}\n`);
-    send({ do: what, url, others, isStore, token, label, ca, name, options });
+    send({ do: what, url, others, isStore, metricGroups, token, label, ca, name, options });
     return new Call(send, on(this.#events, `${id}`));
   }
 

@@ -8,6 +8,22 @@ import type { Options, Start } from "./protocol.js";
 import { ask, eventually, who } from "./servers.js";
 
 export const FEATURES: Cases = {
+  async "anybody can ask who holds a lock"({ client, service }) {
+    const holders = async () => (await client.start("holders", service, "a/b").expect("returned")).result ?? "";
+    assert.equal(await holders(), "");
+    const began = Date.now();
+    const target = (label: string) => ({ url: service.url, token: service.token, label });
+    const readers = await Promise.all(
+      ["one", "two"].map((label) => client.hold(target(label), "a/b", { shared: true })),
+    );
+
+    const found = (await holders()).split(",").map((holder) => holder.split(" "));
+    assert.deepEqual(found.map(([label]) => label).sort(), ["one", "two"]);
+    for (const [, since] of found) assert(began <= Number(since) && Number(since) <= Date.now(), since);
+    await Promise.all(readers.map((reader) => reader.finish()));
+    assert.equal(await holders(), "");
+  },
+
   async "a lock excludes others, has the exact fence, and passes to the waiter"({ client, servers, service }) {
     const nginx = await servers.nginx(service);
     const first = client.start("scoped", nginx, "a");

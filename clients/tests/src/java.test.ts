@@ -1,40 +1,45 @@
 // What only the Java client has, and the recipes of its page. The assertions are in ../drivers/*Checks.java.
 
 import assert from "node:assert/strict";
-import { once } from "node:events";
-import { mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
-import { connect, createServer } from "node:net";
-import { tmpdir } from "node:os";
+import { symlinkSync } from "node:fs";
 import { describe, it, type TestContext } from "node:test";
+import { fenceTable } from "fencepost";
 import pg from "pg";
 import { Driver } from "./driver.js";
-import { relay } from "./relay.js";
+import { atFirst, relay } from "./relay.js";
 import { ask, eventually, run, Servers, TOKEN } from "./servers.js";
 
 const FLAGS = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 const SPRING = ["-cp", "classes:lib/*:spring/*", "SpringChecks"];
 
 describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
-  for (const kind of ["shared", "private"]) {
-    it(`java: renewals that hang at a ${kind} service occupy 16 threads, and cost no other lease (r1)`, async (test) => {
-      const { servers, store, java } = await setUp(test);
-      const takenAt = new Map<string, number>();
-      const renewedInTime = new Set<string>();
-      const { url } = await relay(
-        test,
-        await servers.service(store),
-        (request, reply, socket) => {
-          const [, operation, name = ""] = /(take|renew)\?name=(hung-\d+)/.exec(request) ?? [];
-          if (operation === "take") takenAt.set(name, Date.now());
-          if (operation !== "renew") socket.write(reply);
-          // A renewal is due after 12 s, and one that waits for a thread comes after 17.5 s.
-          else if (Date.now() - (takenAt.get(name) ?? 0) < 17_000) renewedInTime.add(name);
-        },
-        (request) => request.replace("host: localhost", `host: 127.0.0.1\r\nauthorization: Bearer ${TOKEN}`),
-      );
-      if (kind === "shared") await java(["ClientChecks", "hangingRenewals", url, TOKEN]);
-      else await java(["ClientChecks", "hangingRenewals"], { PATH: `${await bridge(test, url)}:${process.env.PATH}` });
-      if (kind === "shared") assert(renewedInTime.size > 32, "the renewals have waited for a thread");
+  it("java: 300 leases need a few requests, and a handful of threads when a shared service stalls", async (test) => {
+    const { servers, store, java } = await setUp(test);
+    let isStalled = false;
+    let renewals = 0;
+    const { url } = await relay(test, await servers.service(store), (request, reply, socket) => {
+      if (request.includes("/renew")) renewals++;
+      if (!isStalled) socket.write(reply);
+      isStalled ||= request.includes("name=stall");
+    });
+    await java(["BatchChecks", "stall", url, TOKEN]);
+    assert(renewals > 0 && renewals < 100, `${renewals} requests`);
+  });
+
+  it("java: a batch of renewals that hangs costs no other lease (r1)", async (test) => {
+    const { servers, store, java } = await setUp(test);
+    const drop = atFirst("renew", () => {});
+    await java(["BatchChecks", "hangingBatch", (await relay(test, await servers.service(store), drop)).url, TOKEN]);
+  });
+
+  const batchChecks = {
+    largeBatches: "renewals stay within the limits of a request, and a loss in a batch costs no other lease",
+    blockingCallbacks: "callbacks that block delay no other report of a loss",
+    several: "several names the lock that was busy, and also takes locks as a reader",
+  };
+  for (const [check, promise] of Object.entries(batchChecks)) {
+    it(`java: ${promise}`, async (test) => {
+      await (await setUp(test)).java(["BatchChecks", check]);
     });
   }
 
@@ -49,6 +54,14 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
       });
     }
   }
+
+  it("java: fenced reads afresh under open-in-view, and reports Spring's callbacks and rollbacks truly", async (test) => {
+    const { url, query, spring } = await setUpSpring(test);
+    await query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
+    await fenceTable(url, "orders", { lock: "orders/{id}" });
+    const { stderr } = await spring(["fenced", "Jpa", "OrderRepository", "FencedChecks"]);
+    assert.match(stderr, /has committed, but a callback/);
+  });
 
   it("java: the manual's payment charges once for each customer and key, also after a crash", async (test) => {
     const { servers, store, spring } = await setUpSpring(test);
@@ -83,6 +96,9 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     stuckThread: "a thread that cannot be interrupted costs no other lease",
     close: "close ends jobs and waits, and renews the locks of running work for 10 s",
     closeInsideBlock: "close releases its caller's locks, and passes none on to a waiting call",
+    finishAtClose: "close waits for a run that nobody would repeat",
+    warnAtClose: "close says which run it is waiting for",
+    exitInRun: "the shutdown does not wait for a run that has called System.exit",
     pausedService: "releases wait only once for a paused private service, and their repeats share 16 threads",
     reentrant: "a re-entrant lock counts its holds by thread and name",
     reentrantInterrupt: "an interrupt does not make tryLock miss a free lock",
@@ -109,10 +125,20 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.equal(stderr.match(/a lock was lost before its release/g)?.length, 4, stderr);
   });
 
-  it("java: a client of a shared service goes on after close, and warns of its jobs", async (test) => {
+  it("java: close ends the jobs and elections of a shared service's client", async (test) => {
     const { servers, store, java } = await setUp(test);
     const { stderr } = await java(["ClientChecks", "closeShared", (await servers.service(store)).url, TOKEN]);
-    assert.match(stderr, /does not end its jobs/);
+    assert.equal(stderr, "");
+  });
+
+  it("java: SIGTERM waits for a run that nobody would repeat", async (test) => {
+    const { java } = await setUp(test);
+    await assert.rejects(java(["ClientChecks", "finishAtSignal"]), { code: 143, stdout: "finished" });
+  });
+
+  it("java: a run that fails after SIGTERM is logged, although java.util.logging has ended", async (test) => {
+    const { java } = await setUp(test);
+    await assert.rejects(java(["ClientChecks", "failAtSignal"]), { code: 143, stderr: /a has failed.*no paper/s });
   });
 
   it("java: a reader inside a reader, and the error that ends a job, reach the log", async () => {
@@ -152,21 +178,6 @@ async function setUp(test: TestContext, program = "java") {
   return { servers, store, java };
 }
 
-/** Returns a folder with a `fencepost` that only names a socket, which leads to the service at `url`. */
-async function bridge(test: TestContext, url: string): Promise<string> {
-  const folder = mkdtempSync(`${tmpdir()}/bridge-`);
-  test.after(() => rmSync(folder, { recursive: true }));
-  const server = createServer((client) => {
-    const upstream = connect(Number(new URL(url).port), "127.0.0.1");
-    for (const socket of [client, upstream]) socket.on("error", () => {});
-    client.pipe(upstream).pipe(client);
-  });
-  await once(server.listen(`${folder}/socket`).unref(), "listening");
-  const program = `#!/bin/sh\necho unix:${folder}/socket\nwhile read -r _; do :; done\n`;
-  writeFileSync(`${folder}/fencepost`, program, { mode: 0o700 });
-  return folder;
-}
-
 async function setUpSpring(test: TestContext, program = "java") {
   const { servers, store, java } = await setUp(test, program);
   const { url } = await servers.postgres();
@@ -184,5 +195,5 @@ async function setUpSpring(test: TestContext, program = "java") {
     CREATE TABLE payments (key text PRIMARY KEY, receipt text);
     CREATE TABLE cleaned (running int)`);
   const spring = (args: string[], variables = {}) => java([...SPRING, ...args], { DATABASE_URL: url, ...variables });
-  return { servers, store, query, spring };
+  return { servers, store, url, query, spring };
 }

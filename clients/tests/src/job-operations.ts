@@ -1,6 +1,7 @@
 // Scheduled jobs through deployments, restarts and pauses.
 
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases, World } from "./case.js";
 import type { Call } from "./driver.js";
 import type { Options } from "./protocol.js";
@@ -19,6 +20,7 @@ export const JOB_OPERATIONS: Cases = {
     await eventually(async () => (await who(service, "a")).waiters.length === 1);
     await stop(first, "return"); // as work does that stops after some of its items
     assert.equal((await second.expect("held")).attempt, 2);
+    assert.match(JSON.stringify(await read(service, "/v1/jobs/a")), /returned after/);
     await stop(second, "throw");
     // A wait timeout turns no attempt off.
     const third = client.start("schedule", service, "a", { ...options, waitMs: 0 });
@@ -29,25 +31,28 @@ export const JOB_OPERATIONS: Cases = {
     third.send({ do: "cancel" });
   },
 
-  async "a job's work that returns after the stop fails with a reason, and its only attempt stays used"(world) {
-    const { client, service } = world;
-    const job = client.start("schedule", service, "a", { cron: "*/4 * * * * *" });
-    const { tick } = await job.expect("held");
-    await stop(job, "return");
-    assert.deepEqual(await outcomes(service), ["failed"]);
-    assert.match(JSON.stringify(await read(service, "/v1/jobs/a")), /returned after/);
-    const successor = client.start("schedule", service, "a", { cron: "*/4 * * * * *" });
-    assert.notEqual((await successor.expect("held")).tick, tick);
-    await stop(successor, "return");
+  async "a job's stop lets a run finish if it has one attempt, or if the next tick is near"({ client, service }) {
+    for (const options of [{ cron: oneNearTick() }, { cron, attempts: 2 }]) {
+      // Node's driver stops a job with a signal of its own, which the work could have watched.
+      const job = client.start("schedule", service, "a", { ...options, succeedAfterStop: client.language === "node" });
+      await job.expect("held");
+      job.send({ do: "cancel" });
+      await sleep(1000); // a wrong stop would have reached the work by now
+      job.send({ do: "check" });
+      assert((await job.expect("checked")).holds);
+      await job.end().expect("returned");
+    }
+    assert.deepEqual(await outcomes(service), ["succeeded", "succeeded"]);
   },
 
   async "a job with succeedAfterStop succeeds if its work returns, and fails if that throws"({ client, service }) {
-    for (const step of ["return", "throw"] as const) {
-      const job = client.start("schedule", service, "a", { cron, succeedAfterStop: true });
+    const options = { cron: oneNearTick(), attempts: 2, succeedAfterStop: true };
+    for (const step of ["throw", "return"] as const) {
+      const job = client.start("schedule", service, "a", options);
       await job.expect("held");
       await stop(job, step);
     }
-    assert.deepEqual(await outcomes(service), ["failed", "succeeded"]);
+    assert.deepEqual(await outcomes(service), ["succeeded", "failed"]);
   },
 
   async "a job's host lets the others go first after its own failure"({ client, service }) {
@@ -56,13 +61,13 @@ export const JOB_OPERATIONS: Cases = {
     job.send({ do: "throw" });
     const { tick = Infinity, at } = await job.expect("held");
     assert(at - tick >= 950, `the run began ${at - tick} ms after its tick`);
-    await stop(job, "return");
+    await finish(job);
   },
 
   async "a job that restarts across a tick runs it"(world) {
     const { job, tick } = await restartAcrossTick(world, "a", {});
     assert.equal((await job.expect("held")).tick, tick);
-    await stop(job, "return");
+    await finish(job);
   },
 
   async "a job that restarts after the allowed delay logs the miss of its first tick, which is a problem"(world) {
@@ -91,11 +96,17 @@ export const JOB_OPERATIONS: Cases = {
     await command(world, "resume-job a");
     const { tick = 0 } = await job.expect("held");
     assert(tick >= resumedAt, `the tick was ${resumedAt - tick} ms before the end of the pause`);
-    await stop(job, "return");
+    await finish(job);
   },
 };
 
-/** Stops a host during its run. The work gets the signal, and then ends by `step`. */
+/** Stops a host during a run that nobody would repeat, and lets the work return. */
+async function finish(host: Call): Promise<void> {
+  host.send({ do: "cancel" });
+  await host.end().expect("returned");
+}
+
+/** Stops a host during a run that another attempt would repeat. The work gets the signal, and then ends by `step`. */
 async function stop(host: Call, step: "return" | "throw"): Promise<void> {
   host.send({ do: "cancel" });
   await host.expect("lost");

@@ -5,11 +5,10 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import type { TestContext } from "node:test";
-import pg from "pg";
 import type { Cases } from "./case.js";
 import type { Language } from "./driver.js";
 import type { Target } from "./protocol.js";
-import { ask, eventually, run, who } from "./servers.js";
+import { eventually, who } from "./servers.js";
 
 export const MANUAL: Cases = {
   async "the manual's leader resigns at SIGTERM, and a standby leaves the queue"({ client, servers, service }) {
@@ -51,48 +50,6 @@ export const MANUAL: Cases = {
     redis.resume();
     await until("one");
     await candidate.finish();
-  },
-
-  async "the manual's fenced write fails after a newer holder's read or delete, and updates a row twice"({
-    client,
-    servers,
-    service,
-  }) {
-    const { url } = await servers.postgres();
-    const query = async (sql: string) => {
-      const database = new pg.Client(url);
-      await database.connect();
-      return database.query(sql).finally(() => database.end());
-    };
-    await query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
-    await run(`${process.env.FENCEPOST}`, ["--store", url, "fence-table", "--strict", "orders"]);
-    await query(`CREATE TABLE updates (total int);
-      CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO updates VALUES (NEW.total); RETURN NEW; END';
-      CREATE TRIGGER note AFTER UPDATE ON orders FOR EACH ROW EXECUTE FUNCTION note()`);
-    const start = () => new Example(servers.test, client.language, "fenced", service, { DATABASE_URL: url });
-    const total = async () => (await query("SELECT total FROM orders")).rows[0].total;
-
-    const paused = start();
-    assert.equal(await paused.line(), "read 100");
-    paused.process.kill("SIGSTOP");
-    await ask(service, "/break", "orders/1001", {}); // in place of 30 s
-    const next = start();
-    assert.equal(await next.line(), "read 100");
-    paused.process.kill("SIGCONT");
-    paused.process.stdin.end("1\n");
-    await paused.ended;
-    assert.match(paused.errors, /the fence \d+ is stale/);
-    assert.equal(await total(), 100);
-    next.process.stdin.end("120\n");
-    await eventually(async () => (await total()) === 120);
-    const { rows } = await query("SELECT total FROM updates ORDER BY total");
-    assert.equal(rows.map((row) => row.total).join(), "100,100,120", "an advance for each holder, and one write");
-
-    const last = start();
-    assert.equal(await last.line(), "read 120");
-    await query("SELECT fencepost_bypass_fence(); DELETE FROM orders");
-    last.process.stdin.end("1\n");
-    await eventually(() => last.errors.includes("order 1001 was not changed"));
   },
 };
 

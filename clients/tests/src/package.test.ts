@@ -57,7 +57,9 @@ describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
       await expect((await Fencepost.open("memory:tests")).lock("a", { waitMs: 0 })).rejects.toThrow(BusyError);
       expect(${children}).toHaveLength(1);
     }, 60_000);`;
-    for (let file = 1; file < files; file++) write(`${file}.test.js`, forgetful);
+    for (let file = 2; file < files; file++) write(`${file}.test.js`, forgetful);
+    // Jest runs the smallest file last, and it would not exit while a forgotten lock is held.
+    write("last.test.js", `test("ends", async () => (await require("fencepost").Fencepost.open("memory:a")).close());`);
     write("manual.test.js", readFileSync("jest-example.js", "utf8"));
     await output("jest", "--runInBand", "--testTimeout", "60000", "--cacheDirectory", "jest-cache");
   });

@@ -76,6 +76,22 @@ describe("the platform jar", { concurrency: 2, timeout: 600_000 }, () => {
     await assert.rejects(java("/nowhere"), /UnavailableException.*noexec.*set TMPDIR/);
   });
 
+  it("java: a JVM with a capability runs a named copy, unless others could replace that", async () => {
+    const { TMPDIR } = setUp();
+    const launcher = realpathSync(JAVA);
+    // With a capability, the loader finds the launcher's library only in its cache. With noroot, root is any user.
+    const script = `mount -t tmpfs none $0 && mkdir -m $MODE $0/tmp && cp ${launcher} $0/java &&
+      setcap cap_net_bind_service=+ep $0/java && mount -t tmpfs none /var/cache &&
+      ldconfig -X -C $0/cache ${resolve(launcher, "../../lib")} && mount --bind $0/cache /etc/ld.so.cache &&
+      setpriv --securebits +noroot env PATH=/nowhere $0/java -Djava.io.tmpdir=$0/tmp "$@" && ls -A $0/tmp`;
+    const java = (MODE: string) =>
+      run("unshare", ["--map-root-user", "--mount", "sh", "-c", script, TMPDIR, ...FLAGS, ...WITH_JAR], {
+        env: { PATH: process.env.PATH, MODE },
+      });
+    assert.match((await java("1777")).stdout, /\/tmp\/fencepost-\d+\/fencepost \(deleted\)\n$/);
+    await assert.rejects(java("777"), /UnavailableException.*error[=:] ?13.*chmod \+t/i);
+  });
+
   it("java: a program that is damaged, or built for another system, is blamed on the jar and not on TMPDIR", async () => {
     const { TMPDIR, java } = setUp();
     const folder = `${TMPDIR}/META-INF/fencepost/${PLATFORM}`;

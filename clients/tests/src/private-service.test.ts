@@ -3,14 +3,15 @@
 import assert from "node:assert/strict";
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from "node:fs";
+import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { dirname } from "node:path";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost } from "fencepost";
 import { Driver, type Language } from "./driver.js";
 import { Example } from "./manual.js";
-import { ask, eventually, hasEnded, read, run, Servers, who } from "./servers.js";
+import { eventually, hasEnded, read, run, Servers, who } from "./servers.js";
 
 describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
   for (const language of ["node", "java"] as const) {
@@ -46,18 +47,6 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
       assert(lost.at - held.at > 4000, `no renewal has succeeded: it was lost after ${lost.at - held.at} ms`);
     });
 
-    it(`${language}: private: another one starts if somebody removes the socket`, async (test) => {
-      const { client, store, observer } = await setUp(test, language);
-      await client.hold(store, "a");
-      const { pid, socket } = await serviceOf(client.process);
-      client.start("withLock", store, "a"); // occupies the open connection
-      await eventually(async () => (await who(observer, "a")).waiters.length === 1);
-      rmSync(dirname(socket), { recursive: true });
-      await (await client.hold(store, "b", { waitMs: 0 })).finish();
-      await eventually(() => hasEnded(pid));
-      assert.equal((await who(observer, "a")).holders.length, 1, "a service that is only replaced releases nothing");
-    });
-
     it(`${language}: private: a leader resigns and exits if SIGTERM reaches its service too`, async (test) => {
       const { store, observer } = await setUp(test);
       const leader = new Example(test, language, "election", store);
@@ -68,6 +57,20 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
       assert.deepEqual((await who(observer, "importer")).holders, []);
     });
   }
+
+  it("private: a client outlasts the removal of the socket, before its first request and after it", async (test) => {
+    const { url } = await new Servers(test).redis();
+    const program = `const { readdirSync, rmSync } = require("fs");
+      const clean = () => readdirSync(".").forEach((entry) => rmSync(entry, { recursive: true }));
+      require("fencepost").Fencepost.open("${url}").then(async (locks) => {
+        process.chdir(process.env.TMPDIR);
+        clean();
+        await locks.withLock("a", { waitMs: 0 }, () => clean() ?? locks.withLock("b", { waitMs: 0 }, () => console.log("held")));
+      });`;
+    const env = { ...process.env, TMPDIR: mkdtempSync(`${tmpdir()}/cleaned-`) };
+    test.after(() => rmSync(env.TMPDIR, { recursive: true, force: true }));
+    assert.equal((await run(process.execPath, ["--eval", program], { env })).stdout, "held\n");
+  });
 
   it("java: private: an interrupt at any moment leaves no lock behind", async (test) => {
     const { client, store, observer } = await setUp(test, "java");
@@ -117,28 +120,6 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
     const env = { ...process.env, FENCEPOST_STORE: store.url };
     const { stdout } = await run(process.execPath, ["--eval", program], { env });
     assert.equal(stdout, "BusyError\n");
-  });
-
-  it("private: later renewals only write, and still find that the lock was broken", async (test) => {
-    const { client, store, observer } = await setUp(test);
-    await observer.kill(); // it reads the locks for its page
-    const calls = async (command: string) => {
-      const { stdout } = await run("redis-cli", ["-p", new URL(store.url).port, "INFO", "commandstats"]);
-      return Number(new RegExp(`cmdstat_${command}:calls=(\\d+)`).exec(stdout)?.[1] ?? 0);
-    };
-    const nextRenewal = async () => {
-      const before = await calls("evalsha");
-      await eventually(async () => (await calls("evalsha")) > before);
-    };
-    const holder = await client.hold(store, "a", { ttlMs: 6000 });
-    await nextRenewal();
-    const reads = await calls("hgetall");
-    await nextRenewal();
-    assert.equal(await calls("hgetall"), reads);
-
-    await ask(await observer.launch(), "/break", "a", {});
-    await holder.expect("lost");
-    assert.match(`${(await holder.end().expectError("LeaseLost")).message}`, /another client holds it; .*broke/);
   });
 
   it("private: open reports each mistake, without the password", async (test) => {

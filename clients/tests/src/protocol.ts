@@ -24,6 +24,7 @@ export interface Target {
   others?: string[];
   /** `url` is that of a store, for a private service. */
   isStore?: boolean;
+  metricGroups?: string[];
   token?: string;
   /** How listings name the client. */
   label?: string;
@@ -54,6 +55,8 @@ export interface Start extends Target {
     | "stacked"
     | "fence"
     | "leader"
+    | "holders"
+    | "metrics"
     | "lead"
     | "schedule"
     | "future"

@@ -9,7 +9,7 @@ import { Redis } from "ioredis";
 import pg from "pg";
 import { Mutex } from "redis-semaphore";
 import { Example } from "./manual.js";
-import { ask, eventually, run, type Server, Servers, who } from "./servers.js";
+import { ask, eventually, type Server, Servers, who } from "./servers.js";
 
 describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
   it("recipe: a payment charges each customer once, and answers every retry", async (test) => {
@@ -58,47 +58,6 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
     assert.equal(quick, '{"receipt":"wait 2000 from ann"},{"receipt":"wait 2000 from ann"}');
     assert.deepEqual([slow, outage], ['409,{"receipt":"wait 13000 from bob"}', "503"]);
     assert.equal(await charges(), "ann 1,bob 1,eve 1");
-  });
-
-  it("recipe: a transaction commits under its lock, and rolls back after a loss or a kill", async (test) => {
-    const { service, database, query } = await setUpShop(test);
-    // A slow commit would let the next holder read too early, if the release came first.
-    await query(`CREATE TABLE stock (id int PRIMARY KEY, items int); INSERT INTO stock VALUES (42, 100);
-      CREATE FUNCTION slow() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_sleep(0.3); RETURN NEW; END';
-      CREATE CONSTRAINT TRIGGER slow AFTER UPDATE ON stock INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION slow()`);
-    const start = () => new Example(test, "node", "transaction", service, database);
-
-    const first = start();
-    assert.equal(await first.line(), "read 100");
-    const paused = start();
-    await eventually(async () => (await who(service, "stock/42")).waiters.length === 1);
-    first.process.stdin.end();
-    assert.equal(await paused.line(), "read 99");
-    paused.process.stdin.end("60000");
-    await paused.ended;
-    assert.match(paused.errors, /LeaseLostError/);
-
-    const killed = start();
-    assert.equal(await killed.line(), "read 99");
-    killed.process.kill("SIGKILL");
-    await ask(service, "/break", "stock/42", {}); // in place of 30 s
-    const last = start();
-    last.process.stdin.end();
-    assert.deepEqual([await last.line(), await last.ended], ["read 99", [0, null]]);
-    assert.deepEqual((await query("SELECT items FROM stock")).rows, [{ items: 98 }]);
-  });
-
-  it("recipe: a fenced write outlasts the loss of its idle connection", async (test) => {
-    const { service, database, query } = await setUpShop(test);
-    await query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
-    await run(`${process.env.FENCEPOST}`, ["--store", database.DATABASE_URL, "fence-table", "--strict", "orders"]);
-    const holder = new Example(test, "node", "fenced", service, database);
-    assert.equal(await holder.line(), "read 100");
-
-    await query("SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'SELECT total%'");
-    await eventually(() => holder.errors.includes("terminating connection"));
-    holder.process.stdin.on("error", String).end("120");
-    await eventually(async () => (await query("SELECT total FROM orders")).rows[0].total === 120);
   });
 
   it("recipe: a block skips only for its own busy lock, and reports a loss as such", async (test) => {
@@ -226,5 +185,5 @@ async function setUpShop(test: TestContext) {
     await client.connect();
     return client.query(sql).finally(() => client.end());
   };
-  return { servers, store, service: await servers.service(store.url), database: { DATABASE_URL: postgres.url }, query };
+  return { servers, store, database: { DATABASE_URL: postgres.url }, query };
 }

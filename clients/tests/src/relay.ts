@@ -19,6 +19,14 @@ export const UNAVAILABLE = problem("unavailable", "the store is down");
 /** The reply of a proxy that cannot reach the service. */
 export const BAD_GATEWAY = "HTTP/1.1 502 Bad Gateway\r\ncontent-length: 0\r\n\r\n";
 
+/**
+ * Turns a request to one about another name, so that it has no effect. A path that doesn't exist would not do, because
+ * the service would close the connection behind the reply that the relay has replaced.
+ */
+export function misdirect(request: string): string {
+  return request.replace("?name=", "?name=elsewhere/");
+}
+
 /** Passes requests on at once, through `edit`, and lets `fault` deliver, delay or damage each reply. */
 export async function relay(
   test: TestContext,
@@ -65,7 +73,7 @@ export async function distant(test: TestContext, server: Server, delayMs: number
 export function atFirst(operation: string, fault: Fault): Fault {
   let seen = 0;
   return (request, reply, client) => {
-    if (request.includes(`/${operation}?`) && seen++ === 0) fault(request, reply, client);
+    if (new RegExp(`/${operation}[? ]`).test(request) && seen++ === 0) fault(request, reply, client);
     else client.write(reply);
   };
 }

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import type { Cases, World } from "./case.js";
-import { BAD_GATEWAY, relay } from "./relay.js";
+import { BAD_GATEWAY, misdirect, relay } from "./relay.js";
 import { eventually, who } from "./servers.js";
 
 /** So long that no renewal comes between the releases. */
@@ -49,7 +49,7 @@ async function holders({ service }: World, name: string): Promise<number> {
 async function releaseThroughOutage({ client, servers, service }: World, names: string): Promise<void> {
   let outerAttempts = 0;
   let isRefused = false;
-  // A refused request goes to a page that does not exist, and the client gets the reply of a proxy.
+  // A refused request has no effect, and the client gets the reply of a proxy.
   const proxy = await relay(
     servers.test,
     service,
@@ -58,7 +58,7 @@ async function releaseThroughOutage({ client, servers, service }: World, names: 
       if (!request.startsWith("POST ")) return request;
       const lock = /\/release\?name=(\w+)/.exec(request)?.[1];
       isRefused = lock === "inner" || (lock === "outer" && outerAttempts++ === 0);
-      return isRefused ? request.replace("/release?", "/nothing?") : request;
+      return isRefused ? misdirect(request) : request;
     },
   );
   const call = client.start("stacked", proxy, names, { ttlMs });

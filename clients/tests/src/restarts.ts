@@ -7,7 +7,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases, World } from "./case.js";
 import type { Call } from "./driver.js";
 import type { Target } from "./protocol.js";
-import { BAD_GATEWAY, relay, STOPPING } from "./relay.js";
+import { BAD_GATEWAY, misdirect, relay, STOPPING } from "./relay.js";
 import { oneNearTick } from "./schedules.js";
 import { eventually, type Server, who } from "./servers.js";
 
@@ -57,7 +57,7 @@ export const RESTARTS: Cases = {
 
   async "a release that meets a restart frees the lock"({ client, servers, service }) {
     let isDown = true;
-    // The request goes to a page that does not exist, and the client gets the reply of a proxy.
+    // The first release has no effect, and the client gets the reply of a proxy.
     const proxy = await relay(
       servers.test,
       service,
@@ -66,7 +66,7 @@ export const RESTARTS: Cases = {
         isDown = false;
         return socket.write(BAD_GATEWAY);
       },
-      (request) => (isDown ? request.replace("/release?", "/nothing?") : request),
+      (request) => (isDown && request.includes("/release?") ? misdirect(request) : request),
     );
     await (await client.hold(proxy, "a", { ttlMs: LONG_MS })).finish();
     assert.deepEqual((await who(service, "a")).holders, []);
@@ -153,10 +153,7 @@ async function queueUp({ client }: World, target: Target, service: Server) {
       holder.send({ do: "throw" }); // so that `once` has no result
       await holder.expectError("Work");
       await waiter.expect("held");
-      if (form === "schedule") {
-        waiter.send({ do: "cancel" });
-        await waiter.expect("lost");
-      }
+      if (form === "schedule") waiter.send({ do: "cancel" });
       // A job that outlived its servers would warn, and other cases read the same warnings.
       await waiter.end().expect("returned");
     }

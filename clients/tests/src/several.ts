@@ -1,8 +1,10 @@
 // Several locks at once.
 
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases } from "./case.js";
 import type { Target } from "./protocol.js";
+import { distant } from "./relay.js";
 import { ask, eventually, read, who } from "./servers.js";
 
 const held = async (service: Target) => (await read<{ name: string }[]>(service, "/v1/locks")).map(({ name }) => name);
@@ -54,13 +56,36 @@ export const SEVERAL: Cases = {
       await client.start("several", service, names).expectError("InvalidRequest");
   },
 
+  async "a wait for several locks keeps those that it has when its service is killed"({ client, service }) {
+    const blocker = await client.hold(service, "b", { ttlMs: 500_000 });
+    const both = client.start("several", service, "a b", { ttlMs: 500_000, waitMs: 20_000 });
+    await eventually(async () => (await who(service, "b")).waiters.length === 1);
+    const [before] = (await who(service, "a")).holders;
+    await service.kill();
+    await service.launch();
+    await blocker.finish();
+    const { fence } = await both.expect("held");
+    assert.equal(fence?.split(",")[0], before?.fence_str);
+    await both.finish();
+    assert.deepEqual((await who(service, "a")).holders, []);
+  },
+
   async "the loss of one of several locks stops the work, and the others stay until its end"({ client, service }) {
     const call = client.start("several", service, "a b", { ttlMs: 6000 });
     await call.expect("held");
     await ask(service, "/break", "b", {});
     await call.expect("lost");
+    await sleep(7000);
     assert.deepEqual(await held(service), ["a"]);
     await call.end().expectError("LeaseLost");
     assert.deepEqual(await held(service), []);
+  },
+
+  async "several locks on a distant store may take longer than a single request"({ client, servers, redis }) {
+    const service = await servers.service(`redis://127.0.0.1:${await distant(servers.test, redis, 100)}?fence=clock`);
+    const names = Array.from({ length: 110 }, (_, index) => index).join(" ");
+    const call = client.start("several", service, names, { waitMs: 0, ttlMs: 600_000 });
+    await call.expect("held");
+    await call.finish();
   },
 };

@@ -87,6 +87,8 @@ describe("values in Node", { timeout: 180_000 }, () => {
       () => locks.lock("a", { ttl: secret } as never),
       () => locks.withLock("a", secret, String),
       () => locks.several(["a"], [secret] as never),
+      () => locks.several(["a", "b"], { waitMs: -1 }),
+      () => locks.several(null as never),
       () => locks.campaign("a", String as never),
     ]) {
       await assert.rejects(call, { name: "InvalidRequestError", message: /^(?!.*secret)/ }, String(call));

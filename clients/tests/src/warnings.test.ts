@@ -11,7 +11,6 @@ async function warningsOf(code: string): Promise<string> {
     const warned = new AbortController();
     const { signal } = warned;
     process.on("warning", ({ message }) => {
-      if (message.includes("memory:")) return;
       console.log(message);
       warned.abort();
     });

@@ -4,7 +4,6 @@ import com.google.gson.JsonObject;
 import fencepost.Service.Response;
 import fencepost.Transport.Reply;
 import fencepost.Transport.Request;
-import java.util.UUID;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
@@ -14,7 +13,7 @@ import java.util.function.LongSupplier;
 
 /**
  * Waits for a lease, by a request that the service keeps open until it can grant one. After a failure, {@link Retry}
- * decides whether to send another. Each request has a random id by which an interrupt or the client's {@code close}
+ * decides whether to send another. Each request has an id by which an interrupt or the client's {@code close}
  * cancels it, because just closing its connection could lose a grant that is on its way.
  *
  * @param extraTimeMs how much longer than the wait timeout and {@link Transport#TIMEOUT_MS} the reply may take
@@ -29,7 +28,6 @@ record Acquisition<L extends Lease>(
     private static final long MIN_WAIT_MS = 250;
     /** A request that fails after this time was in the queue, and a proxy may have cut it for being idle. */
     private static final long WAITED_MS = 1000;
-    private static final long CANCEL_REQUEST_TIMEOUT_MS = 1000;
     /** After an interrupt, the client awaits the reply for this long, to release a grant. */
     private static final long CANCEL_TIMEOUT_MS = 5000;
 
@@ -40,19 +38,19 @@ record Acquisition<L extends Lease>(
     Result<L> await(Options options) throws InterruptedException {
         Transport transport = endpoint.transport;
         boolean hasTimeout = options.waitMs() != Long.MAX_VALUE;
-        Stopwatch began = new Stopwatch();
-        LongSupplier remainingMs = () -> Math.max(0, options.waitMs() - began.elapsedMs());
+        LongSupplier elapsedMs = transport.clock.stopwatch();
+        LongSupplier remainingMs = () -> Math.max(0, options.waitMs() - elapsedMs.getAsLong());
         long leastMs = Math.min(options.waitMs(), MIN_WAIT_MS);
         boolean wasQueued = false;
         int failures = 0;
         int pauses = 0;
 
         for (long leftMs = options.waitMs(); ; leftMs = Math.max(remainingMs.getAsLong(), leastMs)) {
-            Stopwatch round = new Stopwatch();
+            LongSupplier roundMs = transport.clock.stopwatch();
             try {
                 return attempt(Math.min(leftMs, MAX_WAIT_MS), options);
             } catch (FencepostException error) {
-                boolean hasWaited = round.elapsedMs() >= WAITED_MS;
+                boolean hasWaited = roundMs.getAsLong() >= WAITED_MS;
                 var failure = new Retry.Failure(error.code(), hasWaited, leftMs >= MAX_WAIT_MS, isLateGrant(error));
                 wasQueued |= hasWaited && transport.hasConnected;
                 failures++;
@@ -95,9 +93,12 @@ record Acquisition<L extends Lease>(
         fields.addProperty("wait", waitMs + "ms");
         Service service = endpoint.service();
         long timeoutMs = waitMs + extraTimeMs + Transport.TIMEOUT_MS;
-        Request request = endpoint.request(operation, fields, timeoutMs, UUID.randomUUID().toString());
+        Request request = endpoint.requestToBegin(operation, fields, timeoutMs, service.newRequestId());
         Activities activities = endpoint.transport.activities;
-        Runnable cancelWait = () -> Uninterruptibly.call(() -> askToCancel(service, request));
+        Runnable cancelWait = () -> Uninterruptibly.call(() -> {
+            service.cancel(request.id());
+            return null;
+        });
         activities.waits.add(cancelWait);
         try {
             activities.checkOpen();
@@ -118,25 +119,13 @@ record Acquisition<L extends Lease>(
         }
     }
 
-    /** Returns whether the service knew the request. */
-    private boolean askToCancel(Service service, Request request) throws InterruptedException {
-        JsonObject id = new JsonObject();
-        id.addProperty("request", request.id());
-        try {
-            endpoint.transport.send(service, new Request("cancel", null, id, CANCEL_REQUEST_TIMEOUT_MS, null));
-            return true;
-        } catch (FencepostException notThere) {
-            return false;
-        }
-    }
-
     /** Ends the wait, and releases a late grant. If the request has failed, this throws, and nobody needs to know. */
     private Void cancel(Service service, Request request, Future<Response> pending)
             throws InterruptedException, ExecutionException {
         Background.schedule(CANCEL_TIMEOUT_MS, () -> pending.cancel(true));
         // The cancellation can overtake its request, and a load balancer can send it to another service.
         for (long pauseMs = 10; !isDoneWithin(pending, pauseMs); pauseMs = Math.min(2 * pauseMs, Watchdog.RETRY_MS)) {
-            askToCancel(service, request);
+            service.cancel(request.id());
         }
         L late = leaseOf.apply(endpoint.transport.read(service, request, pending.get()));
         if (late != null) {

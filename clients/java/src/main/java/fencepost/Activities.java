@@ -1,5 +1,6 @@
 package fencepost;
 
+import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 
@@ -25,6 +26,17 @@ final class Activities {
     void checkOpen() {
         if (isClosed) {
             throw closed();
+        }
+    }
+
+    /** Stops the jobs, and waits for the runs that must finish. The client stays open, since they may need it. */
+    void finishRuns() {
+        jobs.forEach(Job::endRounds);
+        List<Job> finishing = jobs.stream().filter(Job::hasRunToFinish).toList();
+        if (!finishing.isEmpty()) {
+            jobs.stream().filter(job -> !finishing.contains(job)).forEach(Job::beginClose);
+            leases.forEach(Lease::releaseIfOnThisThread); // a run may be waiting for one of them
+            finishing.forEach(Job::awaitRun);
         }
     }
 

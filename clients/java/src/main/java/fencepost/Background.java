@@ -9,6 +9,7 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** The package's own daemon threads, so that a busy common pool delays no renewal. They end when they are idle. */
 final class Background {
@@ -16,24 +17,29 @@ final class Background {
     /** Null before Java 24, where a virtual thread occupies its carrier in a selector or in {@code synchronized}. */
     private static final ExecutorService VIRTUAL_WORKERS = newVirtualWorkers();
     private static final ScheduledThreadPoolExecutor TIMER = newScheduler();
-    private static final ScheduledThreadPoolExecutor OVERTAKER = newScheduler();
+    private static final Queue<Runnable> TASKS = new ConcurrentLinkedQueue<>();
+    /** Whether a worker is on its way to {@link #TASKS}. */
+    private static final AtomicBoolean IS_WORKER_CALLED = new AtomicBoolean();
     private static final Queue<Future<?>> CANCELLATIONS = new ConcurrentLinkedQueue<>();
 
     private Background() {}
 
-    /** Runs a task that may block. */
+    /**
+     * Runs a task that may block. A worker calls the next one before it begins a task, so no task waits for another,
+     * and yet a burst of short ones, as when a whole batch of leases is lost, needs only a few threads.
+     */
     static void execute(Runnable task) {
-        WORKERS.execute(task);
+        TASKS.add(task);
+        callWorker();
     }
 
     /** Runs a task that blocks on the caller's behalf. A virtual caller needs no platform thread for it. */
     static <T> Future<T> submitForCaller(Callable<T> task) {
-        return (VIRTUAL_WORKERS != null && isVirtual() ? VIRTUAL_WORKERS : WORKERS).submit(task);
+        return (VIRTUAL_WORKERS != null && isVirtual(Thread.currentThread()) ? VIRTUAL_WORKERS : WORKERS).submit(task);
     }
 
-    /** Whether a long wait of this thread in a selector could starve the other virtual threads. */
-    static boolean wouldOccupyCarrier() {
-        return VIRTUAL_WORKERS == null && isVirtual();
+    static boolean isVirtual(Thread thread) {
+        return thread.getClass().getName().equals("java.lang.VirtualThread"); // Java 17 has no method
     }
 
     /** Runs a task that cancels a wait and releases its late grant. {@link #awaitCancellations} waits for it. */
@@ -60,16 +66,27 @@ final class Background {
         return TIMER.schedule(task, delayMs, TimeUnit.MILLISECONDS);
     }
 
-    /**
-     * Runs a step of a renewal that overtakes the {@link RenewalQueue} because all of its threads are busy. The step
-     * waits for no reply, but it may open a connection, so it stays off the timer's thread.
-     */
-    static void overtake(long delayMs, Runnable step) {
-        OVERTAKER.schedule(step, delayMs, TimeUnit.MILLISECONDS);
+    private static void callWorker() {
+        if (!TASKS.isEmpty() && !IS_WORKER_CALLED.getAndSet(true)) {
+            try {
+                WORKERS.execute(Background::work);
+            } catch (OutOfMemoryError noThread) {
+                IS_WORKER_CALLED.set(false);
+                throw noThread;
+            }
+        }
     }
 
-    private static boolean isVirtual() {
-        return Thread.currentThread().getClass().getName().equals("java.lang.VirtualThread"); // Java 17 has no method
+    private static void work() {
+        IS_WORKER_CALLED.set(false);
+        for (Runnable task = TASKS.poll(); task != null; task = TASKS.poll()) {
+            try {
+                callWorker();
+            } finally {
+                task.run();
+            }
+            Thread.interrupted(); // it was meant for that task
+        }
     }
 
     private static ExecutorService newVirtualWorkers() {

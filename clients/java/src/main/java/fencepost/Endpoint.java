@@ -2,6 +2,7 @@ package fencepost;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.google.gson.JsonArray;
 import com.google.gson.JsonObject;
 import fencepost.Transport.Reply;
 import fencepost.Transport.Request;
@@ -14,6 +15,7 @@ import java.util.function.Consumer;
 final class Endpoint {
     /** The service's limit. It closes the connection for a much longer name, which would look like an outage. */
     private static final int MAX_NAME_BYTES = 512;
+    private static final String SEVERAL = "leases";
 
     final Transport transport;
 
@@ -29,6 +31,21 @@ final class Endpoint {
     }
 
     Endpoint(Transport transport, String collection, String name) {
+        if (!collection.equals(SEVERAL)) {
+            checkName(name);
+        }
+        this.transport = transport;
+        this.collection = collection;
+        this.name = name;
+        this.index = transport.preferred;
+    }
+
+    /** For requests that name their locks in the body. {@code description} is only for messages. */
+    static Endpoint ofSeveral(Transport transport, String description) {
+        return new Endpoint(transport, SEVERAL, description);
+    }
+
+    static void checkName(String name) {
         if (!UTF_8.newEncoder().canEncode(name)) {
             throw InvalidRequestException.aboutName(
                     "the name is not valid Unicode, because it has an unpaired surrogate");
@@ -37,15 +54,15 @@ final class Endpoint {
         if (bytes > MAX_NAME_BYTES) {
             throw InvalidRequestException.aboutName("the name has " + bytes + " bytes; the limit is " + MAX_NAME_BYTES);
         }
-
-        this.transport = transport;
-        this.collection = collection;
-        this.name = name;
-        this.index = transport.preferred;
     }
 
     String name() {
         return name;
+    }
+
+    /** Returns the name of the lock behind this endpoint. */
+    String lock() {
+        return collection.equals("once") ? "once/".concat(name) : name;
     }
 
     /** Returns the service that gets the next request. */
@@ -53,28 +70,50 @@ final class Endpoint {
         return transport.services.get(index);
     }
 
+    int serviceIndex() {
+        return index;
+    }
+
+    /** Returns a lease's fields as a batch needs them, whose path names no lock. */
+    JsonObject withName(JsonObject identity) {
+        JsonObject fields = identity.deepCopy();
+        if (collection.equals("elections")) {
+            fields.addProperty("election", name);
+        } else if (collection.equals("once")) {
+            fields.addProperty("once", name);
+        } else if (!collection.equals(SEVERAL)) { // a job's lease is that of its lock
+            JsonArray locks = new JsonArray(1);
+            locks.add(name);
+            fields.add("locks", locks);
+        }
+        return fields;
+    }
+
     Reply get() throws InterruptedException {
         return failOver(() -> send(new Request(path(""), name, null, Transport.TIMEOUT_MS, null)));
     }
 
-    Reply post(String operation, JsonObject fields, long timeoutMs) throws InterruptedException {
-        return send(request(operation, fields, timeoutMs, null));
+    /** Throws if the services are older than this client. It takes nothing, since it renews an empty list of leases. */
+    void checkProtocol() throws InterruptedException {
+        JsonObject fields = new JsonObject();
+        fields.add("leases", new JsonArray());
+        failOver(() -> send(new Request(Protocol.addTo("leases/renew"), name, fields, Transport.TIMEOUT_MS, null)));
     }
 
-    Request request(String operation, JsonObject fields, long timeoutMs, String id) {
-        return new Request(path("/" + operation), name, fields, timeoutMs, id);
+    Reply post(String operation, JsonObject fields, long timeoutMs) throws InterruptedException {
+        return send(new Request(path("/" + operation), name, fields, timeoutMs, null));
+    }
+
+    /** Returns a request that can begin a lease or a job, so that an older service must refuse it. */
+    Request requestToBegin(String operation, JsonObject fields, long timeoutMs, String id) {
+        String path = path("/" + operation);
+        boolean needsCheck = service() instanceof SharedService;
+        return new Request(needsCheck ? Protocol.addTo(path) : path, name, fields, timeoutMs, id);
     }
 
     Reply send(Request request) throws InterruptedException {
         int tried = index;
         return moveOnAtFailure(tried, () -> transport.send(transport.services.get(tried), request));
-    }
-
-    /** See {@link Transport#sendWithoutThread}. */
-    void sendWithoutThread(Request request, Consumer<Attempt> onEnd) {
-        int tried = index;
-        transport.sendWithoutThread(
-                transport.services.get(tried), request, outcome -> onEnd.accept(() -> moveOnAtFailure(tried, outcome)));
     }
 
     /** Repeats {@code attempt} at once with each other service. */
@@ -131,7 +170,8 @@ final class Endpoint {
         return ThreadLocalRandom.current().nextLong(leastMs, 2 * leastMs);
     }
 
-    private Reply moveOnAtFailure(int tried, Attempt attempt) throws InterruptedException {
+    /** Makes an attempt at the service with the index {@code tried}, and chooses the next one if that has failed. */
+    Reply moveOnAtFailure(int tried, Attempt attempt) throws InterruptedException {
         try {
             Reply reply = attempt.send();
             storeProblem = null;
@@ -159,10 +199,10 @@ final class Endpoint {
     }
 
     private String path(String suffix) {
-        // A job's lease is that of its lock.
-        String in = collection.equals("jobs") && suffix.equals("/renew") ? "locks" : collection;
         // In the path, a proxy could change the name.
-        return in + "/-" + suffix + "?name=" + URLEncoder.encode(name, UTF_8);
+        return collection.equals(SEVERAL)
+                ? collection + suffix
+                : collection + "/-" + suffix + "?name=" + URLEncoder.encode(name, UTF_8);
     }
 
     /** On ZooKeeper, only the granting service renews a lease, and the others answer {@code unsupported}. */

@@ -4,26 +4,24 @@ import com.google.gson.Gson;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
+import java.io.FileInputStream;
 import java.io.IOException;
 import java.net.http.HttpClient;
-import java.nio.file.Files;
+import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
+import java.sql.SQLException;
 import java.time.Duration;
 import java.time.ZoneId;
 import java.util.Collection;
-import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
-import java.util.concurrent.CompletionStage;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
-import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.BooleanSupplier;
 import java.util.function.Function;
-import java.util.stream.BaseStream;
+import javax.sql.DataSource;
 
 /**
  * A client that takes locks, elects leaders, shares scheduled jobs and does work only once. It is thread-safe, so
@@ -91,6 +89,27 @@ public final class Fencepost implements AutoCloseable {
     }
 
     /**
+     * Takes the locks of {@code rows}, runs {@code work} in a PostgreSQL transaction, and commits only if no newer
+     * holder has reached any of those rows. Name each row that a lock protects, even if the work only reads it. If the
+     * call returns, the work is committed, even if a lease has ended just afterwards. A loss interrupts nothing.
+     *
+     * @throws BusyException if the wait timeout has expired, also behind a row that a paused holder keeps locked
+     * @throws StaleException if a lock was lost before the commit; you can repeat the call
+     * @throws CommitUnknownException if the commit got no reply; after any other exception, nothing is committed
+     * @throws InvalidRequestException if a transaction is already open, or a table is not strict
+     */
+    public <T, E extends Exception> T fenced(DataSource pool, List<FencedRow> rows, Options options,
+            FencedWork<T, E> work) throws E, SQLException, InterruptedException {
+        return new FencedCall(pool, SpringTransactions.forPool(pool), rows, options).run(this, work);
+    }
+
+    /** Like the form for a {@code DataSource}, in a transaction of Spring's manager, which JPA needs. */
+    public <T, E extends Exception> T fenced(SpringTransactions spring, List<FencedRow> rows, Options options,
+            FencedWork<T, E> work) throws E, SQLException, InterruptedException {
+        return new FencedCall(spring.pool, spring, rows, options).run(this, work);
+    }
+
+    /**
      * Waits for a lock, and returns its lease, which the client renews until you close it. Use it in a
      * try-with-resources statement. A thread that asks for the same lock again waits for itself, so use
      * {@link #reentrant} if your calls can be nested.
@@ -101,7 +120,7 @@ public final class Fencepost implements AutoCloseable {
     public Lease lock(String name, Options options) throws InterruptedException {
         Endpoint endpoint = new Endpoint(transport, "locks", name);
         Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());
-        return nesting.await(new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
+        return nesting.await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
     }
 
     /** Returns the lock with this name as a re-entrant {@link java.util.concurrent.locks.Lock}, without taking it. */
@@ -133,6 +152,7 @@ public final class Fencepost implements AutoCloseable {
     /**
      * Takes all of these locks or none, for work such as a transfer between two accounts. The wait timeout covers all
      * of them together. The client takes them in a fixed order, so two calls cannot deadlock however you list them.
+     * One request takes all exclusive locks, whereas shared locks and permits need a request each.
      *
      * @throws LeaseLostException if the client lost one of the locks while it waited for another
      */
@@ -147,6 +167,9 @@ public final class Fencepost implements AutoCloseable {
     public Leadership campaign(String name, String value, Options options) throws InterruptedException {
         options.refuseManualCheck("campaign");
         Endpoint endpoint = new Endpoint(transport, "elections", name);
+        if (transport.meter != null) {
+            transport.meter.enter(name);
+        }
         JsonObject fields = fields(options.with("word", new JsonPrimitive(value)));
         Function<Reply, Leadership> leaseOf =
                 reply -> new Leadership(endpoint, readGrant(reply), reply.body().get("term_str").getAsLong(), value);
@@ -161,7 +184,11 @@ public final class Fencepost implements AutoCloseable {
     public Job lead(String name, String value, Options options, Task<? super Leadership> task) {
         options.refuseManualCheck("lead");
         Endpoint election = new Endpoint(transport, "elections", name);
-        return Job.start(name, transport.activities, election::get, new Job.Rounds<Leadership>() {
+        Endpoint.Attempt check = () -> {
+            election.checkProtocol();
+            return election.get();
+        };
+        return Job.start(name, transport.activities, check, new Job.Rounds<Leadership>() {
             @Override
             public Leadership acquire() throws InterruptedException {
                 return campaign(name, value, options);
@@ -203,43 +230,15 @@ public final class Fencepost implements AutoCloseable {
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
-        options.refuseManualCheck("once");
-        codec().checkType(type); // before the work has had its effect
-        // Otherwise the key would count as done, although the work has not run yet, and may still fail.
-        if (type == Future.class || type == CompletionStage.class) {
-            throw new InvalidRequestException("once cannot store a future; wait for its value inside the work");
-        } else if (BaseStream.class.isAssignableFrom(type) || Iterator.class.isAssignableFrom(type)) {
-            throw new InvalidRequestException("once cannot store a stream or an iterator; return a list instead");
-        }
-
-        Acquisition.Result<Lease> begun = beginOnce(key, options);
-        if (begun.lease() == null) {
-            return codec().read(begun.reply().body().get("result"), type);
-        }
-
-        // Only the failures of this `once` get an HTTP status, so we have to tell them from those of its work.
-        AtomicReference<Exception> errorOfWork = new AtomicReference<>();
-        Work<T, E> watched = lease -> {
-            try {
-                return work.run(lease);
-            } catch (Exception error) {
-                errorOfWork.set(error);
-                FencepostException.clearHttpStatus(error); // it may be the refusal of another `once`
-                throw error;
-            }
-        };
-        try {
-            return begun.lease().<T, E>run(lease -> lease.keep(watched.run(lease), type, codec()));
-        } catch (FencepostException error) {
-            throw error == errorOfWork.get() ? error : error.withHttpStatus();
-        }
+        return new Once(transport, codec(), this::fields, this::readGrant).run(key, type, options, work);
     }
 
     /**
      * Starts a job that runs {@code task} on a schedule. If several hosts make this call, only one of them runs the
      * task each time, and runs never overlap. {@code cron} has five fields as in a crontab, or six with the seconds
-     * first, and you can join several expressions with semicolons. If the job is closed during a run, that run counts
-     * as failed, unless you set {@link Options#succeedAfterStop}.
+     * first, and you can join several expressions with semicolons. If the job is closed during a run, that run finishes
+     * first, unless another attempt would repeat it. In that case it is interrupted, and counts as failed unless you
+     * set {@link Options#succeedAfterStop}.
      *
      * @throws InvalidRequestException if the schedule is wrong, or if Spring or Quartz would read it differently
      * @throws FencepostException with the code {@code mismatch} if you set no {@link Options#timeZone}, and the job has
@@ -265,52 +264,64 @@ public final class Fencepost implements AutoCloseable {
         long extraTimeMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(DEFAULT_RETRY_PAUSE_MS);
         Task<Run> asHolder = run -> FencepostLock.runAsHolder(holds, nesting.remember(run), task);
         Acquisition<Run> acquisition = new Acquisition<>(endpoint, "begin", fields(terms), extraTimeMs, leaseOf);
-        Ticks ticks = new Ticks(acquisition, terms, asHolder);
-        return Job.start(name, transport.activities, ticks::askForNext, ticks);
+        return new Ticks(acquisition, terms, asHolder).start();
     }
 
     /**
-     * Ends a client that you have opened, along with its jobs and its private service. Calls that wait for a lock fail
-     * with the code {@code closed}, and so do all later ones.
+     * Returns who holds a lock, or an empty list if it is free. Use it for status pages and logs, but not to decide
+     * whether to work, because the answer can be out of date when it arrives.
+     */
+    public List<Holder> holders(String name) throws InterruptedException {
+        return Holder.parseAll(new Endpoint(transport, "locks", name).get().body());
+    }
+
+    /**
+     * Returns the metrics of all stores that this JVM has open through {@link #open}, in Prometheus's text format.
+     * Append them to the response of your {@code /metrics}. A shared service reports for its clients itself.
+     */
+    public static String metrics() throws InterruptedException {
+        return Metrics.scrape();
+    }
+
+    /**
+     * Lets a test move the store's time and end leases, so that it need not wait for a loss, a tick or an expiry.
+     *
+     * @throws FencepostException with the code {@code unsupported}, unless this client has opened {@code memory:}
+     */
+    public Testing testing() {
+        return new Testing(transport);
+    }
+
+    /**
+     * Ends the client, along with its jobs and any private service. It first waits for scheduled runs as
+     * {@link Job#close} does, except on a {@code memory:} store, where a test may have left one behind. Then calls that
+     * wait for a lock fail with the code {@code closed}, and so do later ones.
      *
      * <p>Other threads that hold a lock get 10 s to finish, during which their leases are renewed. After that, they
      * learn of a loss, and their locks are left to expire. Locks that this thread still holds are released at once.
-     *
-     * <p>A client from {@link Builder#build} has no service of its own, so closing it ends nothing, and it goes on
-     * working. Close each of its jobs yourself.
      */
     @Override
     public void close() {
         if (isClosed.getAndSet(true)) {
             return;
         }
+        boolean isInMemory = transport.clock.clients.contains(transport.activities);
+        if (!isInMemory) {
+            transport.activities.finishRuns();
+        }
+        boolean isIdle = transport.activities.close();
+        // A shared service stays within reach, for the releases that are still being repeated.
         if (ownService != null) {
-            boolean isIdle = transport.activities.close();
             transport.isClosed = true;
+            transport.clock.clients.remove(transport.activities);
             ownService.leave(isIdle);
-        } else if (!transport.activities.jobs.isEmpty()) {
-            // Spring calls `close` on any bean that has it, also in programs whose client must outlive the context.
-            Log.warn("closing a client of a shared service does not end its jobs, so they go on until the JVM exits; "
-                    + "to end one earlier, close its Job, or make that Job a bean in Spring");
         }
     }
 
-    boolean isLocked(String name) throws InterruptedException {
-        return !new Endpoint(transport, "locks", name).get().body().getAsJsonArray("holders").isEmpty();
-    }
-
-    private Acquisition.Result<Lease> beginOnce(String key, Options options) throws InterruptedException {
-        try {
-            Endpoint endpoint = new Endpoint(transport, "once", key);
-            Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
-                    ? null // the work is already done, and the reply has its result
-                    : new Lease(endpoint, readGrant(reply), "leave", new JsonObject());
-            // Even a call that does not wait for the key waits for the store.
-            long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_TIMEOUT_MS - Transport.TIMEOUT_MS : 0;
-            return new Acquisition<>(endpoint, "begin", fields(options), extraTimeMs, leaseOf).await(options);
-        } catch (FencepostException error) {
-            throw error.withHttpStatus();
-        }
+    /** Takes the locks for {@link #several} in one request. */
+    Lease lockAll(List<String> names, Options options) throws InterruptedException {
+        Acquisition<Lease> acquisition = CombinedLease.acquisition(transport, names, fields(options), this::readGrant);
+        return nesting.await(names, acquisition, options);
     }
 
     private JsonObject fields(Options options) {
@@ -346,6 +357,7 @@ public final class Fencepost implements AutoCloseable {
         private Path program;
         private String namespace;
         private Boolean takeover;
+        private List<String> metricGroups = List.of();
 
         private Builder(List<String> urls) {
             this.urls = urls;
@@ -403,13 +415,20 @@ public final class Fencepost implements AutoCloseable {
             return this;
         }
 
+        /** Sets prefixes of lock names, such as {@code orders/}, which become the metrics' label {@code group}. */
+        public Builder metricGroups(String... prefixes) {
+            this.metricGroups = List.of(prefixes);
+            return this;
+        }
+
         /**
          * Opens the store as {@link Fencepost#open} does, with these settings. Clients in one JVM that have the same
          * store and settings share a private service, so they also share the locks of a store in memory.
          */
         public Fencepost open() {
             // An unset variable must not select the default store, which excludes no other host.
-            if (urls.size() != 1 || urls.get(0).matches("(?s)|https?:.*|.*\\x00.*")) {
+            String url = urls.size() == 1 ? urls.get(0) : "";
+            if (url.isEmpty() || url.startsWith("http:") || url.startsWith("https:") || url.contains("\0")) {
                 throw new InvalidRequestException("open needs the URL of one store, such as redis://10.0.0.5; "
                         + "for the URL of a service, call Fencepost.builder(url).build()");
             }
@@ -419,25 +438,26 @@ public final class Fencepost implements AutoCloseable {
             }
 
             // As in the other languages, the variable comes before the configuration's default.
-            String url = urls.get(0);
             String store = url.equals("default") ? System.getenv().getOrDefault("FENCEPOST_STORE", url) : url;
-            PrivateService service = PrivateService.join(
-                    new ServiceProcess.Settings(Objects.toString(program, "fencepost"), store, namespace, takeover));
+            PrivateService service = PrivateService.join(new ServiceProcess.Settings(
+                    Objects.toString(program, "fencepost"), store, namespace, takeover, metricGroups));
             // A request that meets a dying service fails over to its successor.
             Transport transport = new Transport(List.of(service, service));
             transport.hasConnected = true;
             transport.hasReplied = true;
             Fencepost locks = new Fencepost(transport, service, label(), gson);
-            // Nobody expects a store in memory to outlive its service, so it needs no warning.
-            locks.hasWarnedOfServiceDeath.set(store.startsWith("memory:"));
+            if (store.startsWith("memory:")) {
+                service.clock.clients.add(transport.activities);
+                locks.hasWarnedOfServiceDeath.set(true); // nobody expects such a store to outlive its service
+            }
             return locks;
         }
 
         /** Returns a client of the shared service. It connects at its first request, so the service may start later. */
         public Fencepost build() {
-            if (program != null || namespace != null || takeover != null) {
-                throw new InvalidRequestException("program, namespace and takeover are for a private service; "
-                        + "leave them out, or pass the URL of a store and call open instead of build");
+            if (program != null || namespace != null || takeover != null || !metricGroups.isEmpty()) {
+                throw new InvalidRequestException("program, namespace, takeover and metricGroups are for a private "
+                        + "service; leave them out, or pass the URL of a store and call open instead of build");
             }
             HttpClient chosen = http != null
                     ? http
@@ -453,8 +473,8 @@ public final class Fencepost implements AutoCloseable {
         /** Returns null if the host name is unknown; listings then show the address. InetAddress could wait for DNS. */
         private static String processName() {
             String host;
-            try {
-                host = Files.readString(Path.of("/proc/sys/kernel/hostname")).strip();
+            try (FileInputStream file = new FileInputStream("/proc/sys/kernel/hostname")) {
+                host = new String(file.readAllBytes(), StandardCharsets.UTF_8).strip();
             } catch (IOException notLinux) {
                 host = System.getenv().getOrDefault("HOSTNAME", System.getenv("COMPUTERNAME"));
             }

@@ -20,8 +20,8 @@ public class FencepostException extends RuntimeException {
 
     /**
      * Returns the kind of problem, such as {@code busy} or {@code not-kept}. Most kinds come from the service. The
-     * client adds {@code unreachable} if no reply came, {@code unexpected} if the reply came from some other server,
-     * and {@code closed} if the client has been closed.
+     * client adds {@code unreachable} if no reply came, {@code outdated} if the service is older than the client,
+     * {@code unexpected} if the reply came from some other server, and {@code closed} if the client has been closed.
      */
     public String code() {
         return code;
@@ -64,7 +64,8 @@ public class FencepostException extends RuntimeException {
     static FencepostException of(String code, String message) {
         return switch (code) {
             case "lost" -> new LeaseLostException(message, null);
-            case "unreachable", "unavailable", "stopping", "full" -> new UnavailableException(code, message, null);
+            case "unreachable", "unavailable", "stopping", "full", "outdated" ->
+                    new UnavailableException(code, message, null);
             case "unauthorized", "forbidden" -> new AccessDeniedException(code, message);
             case "invalid" -> new InvalidRequestException(message);
             default -> new FencepostException(code, message, null);

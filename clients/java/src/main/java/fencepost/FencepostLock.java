@@ -41,7 +41,18 @@ public final class FencepostLock implements Lock {
     private final String name;
     private final Options options;
 
-    record Key(Thread thread, String name) {}
+    record Key(Thread thread, String name) {
+        // A record's own two methods generate dozens of classes at their first call, which delays the first lock.
+        @Override
+        public boolean equals(Object other) {
+            return other instanceof Key key && key.thread == thread && key.name.equals(name);
+        }
+
+        @Override
+        public int hashCode() {
+            return 31 * thread.hashCode() + name.hashCode();
+        }
+    }
 
     /** Only the thread of its key uses it. */
     static final class Hold {
@@ -176,7 +187,7 @@ public final class FencepostLock implements Lock {
      * @throws UnavailableException if the store is unreachable
      */
     public boolean isLocked() {
-        return Uninterruptibly.call(() -> locks.isLocked(name));
+        return Uninterruptibly.call(() -> !locks.holders(name).isEmpty());
     }
 
     /** Always throws an {@link UnsupportedOperationException}, because Fencepost has no distributed conditions. */

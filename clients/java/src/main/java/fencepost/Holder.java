@@ -4,6 +4,7 @@ import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import java.io.Serializable;
 import java.time.Instant;
+import java.util.List;
 import java.util.Map;
 import java.util.stream.Collectors;
 
@@ -15,6 +16,10 @@ import java.util.stream.Collectors;
  * @param since when it got the lock, or null if the store doesn't know
  */
 public record Holder(String client, Map<String, String> labels, Instant since) implements Serializable {
+    static List<Holder> parseAll(JsonObject lock) {
+        return lock.getAsJsonArray("holders").asList().stream().map(party -> parse(party.getAsJsonObject())).toList();
+    }
+
     static Holder parse(JsonObject party) {
         JsonObject shown = party.getAsJsonObject(party.has("masked_labels") ? "masked_labels" : "labels");
         Map<String, String> labels = shown == null ? Map.of() : shown.entrySet().stream()

@@ -8,15 +8,19 @@ public final class InvalidRequestException extends FencepostException {
     final boolean isAboutName;
 
     InvalidRequestException(String message) {
-        this(message, false);
+        this(message, null);
     }
 
-    private InvalidRequestException(String message, boolean isAboutName) {
-        super("invalid", message, null);
+    InvalidRequestException(String message, Throwable cause) {
+        this(message, cause, false);
+    }
+
+    private InvalidRequestException(String message, Throwable cause, boolean isAboutName) {
+        super("invalid", message, cause);
         this.isAboutName = isAboutName;
     }
 
     static InvalidRequestException aboutName(String message) {
-        return new InvalidRequestException(message, true);
+        return new InvalidRequestException(message, null, true);
     }
 }

@@ -1,6 +1,8 @@
 package fencepost;
 
+import java.util.Arrays;
 import java.util.Set;
+import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BooleanSupplier;
 
 /**
@@ -16,6 +18,10 @@ public final class Job implements AutoCloseable {
     private static final long PAUSE_MS = 1000;
     /** Work that ignores its interrupt, or calls {@code System.exit}, must not block the shutdown. */
     private static final long CLOSE_TIMEOUT_MS = 10_000;
+    /** How often a wait for a run checks whether it should go on. */
+    private static final long LOOK_EVERY_MS = 1000;
+    /** How long a shutdown waits for a run before it says why. */
+    private static final long WARN_AFTER_MS = 10_000;
     /** No later attempt can overcome these problems. */
     private static final Set<String> FATAL =
             Set.of("invalid", "unauthorized", "forbidden", "not-found", "method", "mismatch", "too-large", "closed");
@@ -24,10 +30,14 @@ public final class Job implements AutoCloseable {
     private final Activities activities;
     private final Thread thread;
     private final Thread shutdownHook = new Thread(this::close);
+    /** The shutdown hook and a call of {@code close} may both wait for the same run. */
+    private final AtomicBoolean hasWarnedOfWait = new AtomicBoolean();
     /** Whether the job is to start no further round. */
     private volatile boolean isClosed;
     /** Whether another thread has closed the job, and so interrupts it. A task that closes its own job runs on. */
     private volatile boolean isStopped;
+    /** The lease of the present round, or null. */
+    private volatile Lease current;
 
     /** What a job repeats. */
     interface Rounds<L extends Lease> {
@@ -36,6 +46,14 @@ public final class Job implements AutoCloseable {
 
         /** Does the work and releases the lease. Returns whether the job goes on. */
         boolean run(L lease, BooleanSupplier isStopped) throws Exception;
+
+        /** Sleeps after an error. */
+        default void pause(long timeMs) throws InterruptedException {
+            Thread.sleep(timeMs);
+        }
+
+        /** Called when the job has ended. */
+        default void end() {}
     }
 
     private Job(String name, Activities activities, Rounds<?> rounds) {
@@ -51,7 +69,8 @@ public final class Job implements AutoCloseable {
         try {
             check.send();
         } catch (FencepostException error) {
-            if (FATAL.contains(error.code())) {
+            // Once the job runs, an outdated service was rolled back, and may return.
+            if (FATAL.contains(error.code()) || isOutdated(error)) {
                 throw error;
             }
         } catch (InterruptedException interrupted) {
@@ -70,13 +89,18 @@ public final class Job implements AutoCloseable {
         return job;
     }
 
-    /** Ends the job. It interrupts running work, and waits up to 10 s until that has ended and its lock is free. */
+    /**
+     * Ends the job. A scheduled run that no other attempt would repeat may finish first, unless you interrupt this call
+     * or the program calls {@code System.exit}. It interrupts any other work, and waits up to 10 s until that has ended
+     * and its lock is free.
+     */
     @Override
     public void close() {
-        isClosed = true;
+        endRounds();
         if (isOnThisThread()) {
             return;
         }
+        awaitRun();
         isStopped = true;
         thread.interrupt();
         try {
@@ -86,10 +110,36 @@ public final class Job implements AutoCloseable {
         }
     }
 
-    /** Like {@link #close}, but does not wait, not even for an interrupt that a stalled disk holds up. */
-    void beginClose() {
+    /** Lets the job start no further round. */
+    void endRounds() {
         isClosed = true;
-        if (!isOnThisThread()) {
+    }
+
+    /** Whether {@link #awaitRun} would wait. Call {@link #endRounds} first, or a run may begin just afterwards. */
+    boolean hasRunToFinish() {
+        return !isOnThisThread() && !isStopped && current instanceof Run run && run.mustFinish();
+    }
+
+    /** Waits for a run that must finish. An interrupt ends the wait, and stays set. */
+    void awaitRun() {
+        Stopwatch began = new Stopwatch();
+        try {
+            while (hasRunToFinish() && !isExiting()) {
+                if (began.elapsedMs() >= WARN_AFTER_MS && !hasWarnedOfWait.getAndSet(true)) {
+                    Log.warn("the shutdown is waiting for a run of " + name
+                            + ", which nobody would repeat; set maxHold to limit a run");
+                }
+                thread.join(LOOK_EVERY_MS);
+            }
+        } catch (InterruptedException interrupted) {
+            Thread.currentThread().interrupt();
+        }
+    }
+
+    /** Interrupts the work, and does not wait, not even for an interrupt that a stalled disk holds up. */
+    void beginClose() {
+        endRounds();
+        if (!isOnThisThread() && !isStopped) {
             isStopped = true;
             Background.execute(thread::interrupt);
         }
@@ -105,6 +155,7 @@ public final class Job implements AutoCloseable {
         } catch (InterruptedException closed) {
             isClosed = true;
         } finally {
+            rounds.end();
             activities.jobs.remove(this);
             try {
                 Runtime.getRuntime().removeShutdownHook(shutdownHook);
@@ -116,13 +167,13 @@ public final class Job implements AutoCloseable {
     }
 
     private <L extends Lease> void repeat(Rounds<L> rounds) throws InterruptedException {
-        boolean isInOutage = false;
+        Throwable outage = null;
         while (!isClosed) {
             L lease = null;
             try {
                 lease = rounds.acquire();
-                isInOutage = false;
-                if (lease != null && !rounds.run(lease, () -> isStopped)) {
+                outage = null;
+                if (lease != null && !runRound(rounds, lease)) {
                     return;
                 }
             } catch (Throwable error) { // a StackOverflowError of one run must not end all later ones
@@ -137,20 +188,48 @@ public final class Job implements AutoCloseable {
 
                 // A busy lock is not worth a warning, and an outage is worth only one.
                 boolean isUnavailable = error instanceof UnavailableException;
-                boolean isUsual = isFromAcquire && (error instanceof BusyException || isUnavailable && isInOutage);
-                isInOutage = isFromAcquire && isUnavailable;
+                boolean isReported = isUnavailable && outage != null && isOutdated(outage) == isOutdated(error);
+                boolean isUsual = isFromAcquire && (error instanceof BusyException || isReported);
+                outage = isFromAcquire && isUnavailable ? error : null;
                 if (!isUsual) {
                     Log.warn(name + (isClosed ? " has failed" : " has failed, and goes on"), error);
                 }
                 // The work may have left an interrupt that is not the job's end.
                 Thread.interrupted();
-                Thread.sleep(isClosed ? 0 : PAUSE_MS);
+                rounds.pause(isClosed ? 0 : PAUSE_MS);
             }
         }
     }
 
+    /** Returns whether the job goes on. */
+    private <L extends Lease> boolean runRound(Rounds<L> rounds, L lease) throws Exception {
+        // In this order, either `hasRunToFinish` sees the lease, or the work does not begin.
+        current = lease;
+        try {
+            if (isClosed) {
+                lease.close();
+                return false;
+            }
+            return rounds.run(lease, () -> isStopped);
+        } finally {
+            current = null;
+        }
+    }
+
+    /** Whether a thread has called {@code System.exit}. That call never returns, and a run may be waiting for it. */
+    private static boolean isExiting() {
+        return Thread.getAllStackTraces().values().stream()
+                .flatMap(Arrays::stream)
+                .anyMatch(frame -> frame.getClassName().equals("java.lang.Runtime")
+                        && frame.getMethodName().equals("exit"));
+    }
+
     private static boolean isCausedByStop(Throwable error) {
         return error instanceof InterruptedException || isClientClosed(error);
+    }
+
+    private static boolean isOutdated(Throwable error) {
+        return error instanceof FencepostException known && known.code().equals("outdated");
     }
 
     private static boolean isClientClosed(Throwable error) {

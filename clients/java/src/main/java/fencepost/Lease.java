@@ -1,12 +1,14 @@
 package fencepost;
 
 import com.google.gson.JsonObject;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
 
 /**
@@ -27,22 +29,31 @@ public class Lease implements AutoCloseable {
     private final Grant grant;
     private final String releaseOperation;
     private final JsonObject identity;
-    private final Watchdog watchdog;
+    /** Only a {@link CombinedLease} can have more than one. */
+    private final List<Watchdog> watchdogs;
     private final AtomicBoolean released = new AtomicBoolean();
     private final LossInterrupt interrupt = new LossInterrupt();
     /** What a loss triggers if there is no callback. */
-    private volatile Runnable stopWork = interrupt::request;
+    private volatile Runnable stopWork;
     private volatile boolean hasCallback;
     private volatile boolean isCheckedManually;
+    /** One for each watchdog, or none if the lease is not in the metrics. */
+    private final List<Meter.Hold> holds = new ArrayList<>(1);
 
     /** Each renewal and release identifies the lease by {@code fields} and the owner token, which is added to them. */
     Lease(Endpoint endpoint, Grant grant, String releaseOperation, JsonObject fields) {
+        this(endpoint, grant, releaseOperation, fields,
+                List.of(new Watchdog(endpoint, endpoint.name(), fields, grant)));
+        identity.addProperty("owner", grant.owner());
+    }
+
+    Lease(Endpoint endpoint, Grant grant, String releaseOperation, JsonObject identity, List<Watchdog> watchdogs) {
         this.endpoint = endpoint;
         this.grant = grant;
         this.releaseOperation = releaseOperation;
-        this.identity = fields;
-        this.identity.addProperty("owner", grant.owner());
-        this.watchdog = new Watchdog(endpoint, identity, grant);
+        this.identity = identity;
+        this.watchdogs = watchdogs;
+        this.stopWork = () -> interrupt.request(endpoint.transport.clock);
     }
 
     /** Returns the name of the lock. */
@@ -57,8 +68,7 @@ public class Lease implements AutoCloseable {
      * @throws FencepostException if the store issues no fences, since your writes would otherwise go unprotected
      */
     public long fence() {
-        return grant.fence().orElseThrow(() -> FencepostException.of(
-                "unsupported", "the store issued no fence for " + name() + "; on Redis, add ?fence=clock to its URL"));
+        return grant.requireFence(name());
     }
 
     /** Returns the fencing token if the store issues fences, for code that can also do without one. */
@@ -78,7 +88,7 @@ public class Lease implements AutoCloseable {
      * @throws LeaseLostException if the lease is lost or closed
      */
     public void check() {
-        LeaseLostException loss = watchdog.poll();
+        LeaseLostException loss = poll();
         if (loss != null) {
             interrupt.sendIfHolder();
             throw loss;
@@ -110,19 +120,33 @@ public class Lease implements AutoCloseable {
         Consumer<LeaseLostException> callback = options.lossCallback();
         hasCallback = callback != null;
         isCheckedManually = options.checksManually();
+        Meter meter = endpoint.transport.meter;
+        if (meter != null) {
+            watchdogs.forEach(watchdog -> holds.add(meter.begin(this, watchdog.lock(), watchdog.grant())));
+        }
         endpoint.transport.activities.leases.add(this);
         try {
             // A closing client releases its locks, which can hand one of them to its own waiting calls.
             endpoint.transport.activities.checkOpen();
-            watchdog.start(loss -> {
-                unlist();
-                endOfThreadHold.complete(null);
-                if (callback != null) {
-                    Background.execute(() -> callback.accept(loss));
-                } else if (!isCheckedManually) {
-                    stopWork.run();
-                }
-            });
+            confirmOldGrants();
+            AtomicInteger intact = new AtomicInteger(watchdogs.size());
+            for (int place = 0; place < watchdogs.size(); place++) {
+                Meter.Hold hold = holds.isEmpty() ? null : holds.get(place);
+                watchdogs.get(place).start(loss -> {
+                    if (hold != null) {
+                        hold.end(loss);
+                    }
+                    if (intact.decrementAndGet() == 0) {
+                        unlist();
+                        endOfThreadHold.complete(null);
+                    }
+                    if (callback != null) {
+                        endpoint.transport.clock.reportLoss(() -> callback.accept(loss));
+                    } else if (!isCheckedManually) {
+                        stopWork.run();
+                    }
+                });
+            }
         } catch (FencepostException | InterruptedException error) {
             end();
             if (error instanceof LeaseLostException) {
@@ -161,9 +185,10 @@ public class Lease implements AutoCloseable {
     /** From now on, a loss calls {@code stop} instead of interrupting the thread that took the lock. */
     void stopWorkBy(Runnable stop) {
         endOfThreadHold.complete(null);
+        Watchdog watchdog = watchdogs.get(0);
         synchronized (watchdog) { // it reports a loss within this monitor, so either it or this block calls `stop`
             boolean isLost = watchdog.poll() != null;
-            stopWork = () -> Background.execute(stop);
+            stopWork = () -> endpoint.transport.clock.reportLoss(stop);
             interrupt.withdraw();
             if (isLost && !hasCallback && !isCheckedManually) {
                 stopWork.run();
@@ -173,11 +198,16 @@ public class Lease implements AutoCloseable {
 
     /** Stores the result of {@code once}, which frees its key. If nothing is recorded, the key stays for its TTL. */
     <T> T keep(T value, Class<T> type, JsonCodec codec) {
+        Watchdog watchdog = watchdogs.get(0);
         watchdog.mute(); // a renewal that arrives after the result finds the key free
         interrupt.withdraw();
         try {
             return new ResultWriter(endpoint, identity, watchdog).store(value, type, codec);
+        } catch (FencepostException error) {
+            endHold(error instanceof LeaseLostException loss ? loss : new LeaseLostException(error.getMessage(), null));
+            throw error;
         } finally {
+            endHold(null);
             released.set(true);
             watchdog.stop();
             unlist();
@@ -186,7 +216,13 @@ public class Lease implements AutoCloseable {
 
     /** Reports a loss because the client is closing, and leaves the lock to expire. */
     void giveUp() {
-        watchdog.giveUp("the client was closed");
+        endHold(null);
+        watchdogs.forEach(watchdog -> watchdog.giveUp("the client was closed"));
+    }
+
+    /** Renews the lease before its time, so that its holder knows of any loss. */
+    void renewNow() {
+        RenewalBatch.split(watchdogs).forEach(RenewalBatch::renew);
     }
 
     /** Lets {@link #releaseIfOnThisThread} release a lease whose callback is only that of {@link Several}. */
@@ -201,7 +237,7 @@ public class Lease implements AutoCloseable {
      */
     void releaseIfOnThisThread() {
         if (interrupt.isHolder() && !hasCallback && !endOfThreadHold.isDone()) {
-            watchdog.mute();
+            watchdogs.forEach(Watchdog::mute);
             interrupt.withdraw();
             giveUp();
             unlist();
@@ -216,6 +252,10 @@ public class Lease implements AutoCloseable {
     /** Tells the service that the lease has ended. A scheduled run adds its outcome. */
     void release(boolean isLost) {
         sendRelease(new JsonObject(), isLost);
+    }
+
+    void confirm() throws InterruptedException {
+        RenewalBatch.confirm(endpoint, watchdogs);
     }
 
     boolean isReleased() {
@@ -247,18 +287,20 @@ public class Lease implements AutoCloseable {
             return null;
         }
         endOfThreadHold.complete(null);
-        watchdog.stop();
+        watchdogs.forEach(Watchdog::stop);
         interrupt.withdraw();
-        LeaseLostException loss = watchdog.poll();
+        LeaseLostException loss = poll();
         try {
-            release(loss != null);
+            release(loss != null && remainingMs() == 0);
         } catch (LeaseLostException error) {
+            endHold(loss != null ? null : error); // a known loss is already counted
             return loss != null ? loss : error;
         } catch (FencepostException error) {
             if (loss == null) {
                 Release.warnOfFailure(name(), error);
             }
         } finally {
+            endHold(null);
             unlist();
         }
         return loss;
@@ -267,7 +309,39 @@ public class Lease implements AutoCloseable {
     /** Adds the lease's identity to {@code fields}, and sends them. */
     void sendRelease(JsonObject fields, boolean isLost) {
         identity.entrySet().forEach(field -> fields.add(field.getKey(), field.getValue()));
-        new Release(endpoint, releaseOperation, fields, watchdog).send(isLost);
+        new Release(endpoint, releaseOperation, fields, this).send(isLost);
+    }
+
+    /** Returns how long any of its locks is still held. */
+    long remainingMs() {
+        return watchdogs.stream().mapToLong(Watchdog::remainingMs).max().orElseThrow();
+    }
+
+    /** Returns the loss of any of its locks, or null. */
+    private LeaseLostException poll() {
+        for (Watchdog watchdog : watchdogs) {
+            LeaseLostException loss = watchdog.poll();
+            if (loss != null) {
+                return loss;
+            }
+        }
+        return null;
+    }
+
+    private void confirmOldGrants() throws InterruptedException {
+        for (Watchdog watchdog : watchdogs) {
+            if (watchdog.needsConfirmation()) {
+                RenewalBatch.confirm(endpoint, watchdogs);
+                return;
+            }
+        }
+    }
+
+    /** A release reports one loss at most, and not of which lock. */
+    private void endHold(LeaseLostException loss) {
+        for (int place = 0; place < holds.size(); place++) {
+            holds.get(place).end(place == 0 ? loss : null);
+        }
     }
 
     private void unlist() {

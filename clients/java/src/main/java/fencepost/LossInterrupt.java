@@ -17,9 +17,9 @@ final class LossInterrupt {
      * Never blocks. If the holder is in a call of a {@code FileChannel}, {@code Thread.interrupt} waits until that
      * returns, which a stalled disk can delay for ever. So no thread that other leases need may call it.
      */
-    void request() {
+    void request(StoreClock clock) {
         isDue = true;
-        Background.execute(this::send);
+        clock.reportLoss(this::send);
     }
 
     /** Makes sure that a holder which has learnt of the loss itself gets no interrupt at some later time. */

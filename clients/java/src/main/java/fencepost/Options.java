@@ -174,8 +174,8 @@ public final class Options {
     }
 
     /**
-     * Counts a scheduled run as a success if its task returns after the job was closed. By default such a run counts
-     * as failed, because the interrupt may have cut it short. Set this only if your task throws when it stops early.
+     * Counts a scheduled run as a success if its task returns after closing the job has interrupted it. By default
+     * such a run counts as failed, because it may be half done. Set this only if your task throws when it stops early.
      */
     public Options succeedAfterStop() {
         return with(Flag.SUCCEED_AFTER_STOP);

@@ -28,13 +28,15 @@ import java.util.zip.ZipException;
  * copies it into a temporary file that is open but already deleted, and starts that as {@code /proc/PID/fd/NUMBER}.
  *
  * <p>Since the copy has no name, no other user can replace it and no cleaner of temporary files can remove it, and the
- * kernel frees it however the JVM ends. We rejected a named copy, which needs a sweep after crashes, and is unsafe in a
- * directory without the sticky bit, such as an {@code emptyDir} in Kubernetes.
+ * kernel frees it however the JVM ends. A named copy is only the fallback, and lasts only for the start, because a
+ * crash leaves it behind, and it is unsafe in a directory without the sticky bit, such as Kubernetes' {@code emptyDir}.
  */
 final class PackagedProgram {
     private static final Set<PosixFilePermission> OWNER_ONLY = PosixFilePermissions.fromString("rwx------");
     private static final int START_ATTEMPTS = 10;
     private static final long START_PAUSE_MS = 50;
+    private static final int STICKY = 01000;
+    private static final int WRITABLE_BY_OTHERS = 022;
     private static final byte[] ELF_MAGIC = {0x7f, 'E', 'L', 'F'};
     /** Where an ELF header has the low byte of {@code e_machine}. */
     private static final int MACHINE_OFFSET = 18;
@@ -62,6 +64,38 @@ final class PackagedProgram {
         if (program == null) {
             return null;
         }
+        try {
+            return run(builder, program);
+        } catch (IOException refused) {
+            // Linux keeps a child out of /proc/PID/fd if the JVM has a capability, as after `setcap`, and gVisor cannot
+            // run a deleted file on a shared volume.
+            return runNamedCopy(builder, program, refused);
+        }
+    }
+
+    private static Process runNamedCopy(ProcessBuilder builder, Path program, IOException refused) throws IOException {
+        Path parent = temporaryDirectory().toRealPath();
+        for (Path above = parent; above != null; above = above.getParent()) {
+            int mode = (Integer) Files.getAttribute(above, "unix:mode");
+            if ((mode & WRITABLE_BY_OTHERS) != 0 && (mode & STICKY) == 0) {
+                throw new IOException(refused.getMessage() + ", and other users could replace a named copy in " + above
+                        + "; run `chmod +t " + above + "`, or name a private directory with -Djava.io.tmpdir");
+            }
+        }
+        // A JVM with a capability does not get TMPDIR, so this is the only way to move the service's socket.
+        builder.environment().putIfAbsent("TMPDIR", parent.toString());
+
+        Path directory = Files.createTempDirectory(parent, "fencepost-"); // only its owner can enter it
+        Path copy = directory.resolve("fencepost");
+        try {
+            return run(builder, Files.copy(program, copy));
+        } finally {
+            copy.toFile().delete();
+            directory.toFile().delete();
+        }
+    }
+
+    private static Process run(ProcessBuilder builder, Path program) throws IOException {
         builder.command().set(0, program.toString());
 
         // A child that another thread has started during the copy inherits the open file for a moment. The kernel then
@@ -97,9 +131,7 @@ final class PackagedProgram {
     }
 
     private static Copy extract(URL resource) throws IOException {
-        // The service keeps its socket in TMPDIR too, so one variable moves both.
-        String variable = System.getenv().getOrDefault("TMPDIR", "");
-        Path directory = Path.of(variable.isEmpty() ? System.getProperty("java.io.tmpdir") : variable);
+        Path directory = temporaryDirectory();
         Path file;
         try {
             file = Files.createTempFile(directory, "fencepost-", "");
@@ -128,6 +160,12 @@ final class PackagedProgram {
             descriptor.close();
             throw error;
         }
+    }
+
+    /** The service keeps its socket in TMPDIR too, so one variable moves both. */
+    private static Path temporaryDirectory() {
+        String variable = System.getenv().getOrDefault("TMPDIR", "");
+        return Path.of(variable.isEmpty() ? System.getProperty("java.io.tmpdir") : variable);
     }
 
     private static IOException unusableDirectory(String problem) {

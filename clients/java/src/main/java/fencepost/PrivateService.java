@@ -5,11 +5,13 @@ import fencepost.Transport.Request;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.util.HashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.concurrent.atomic.AtomicLong;
 
 /**
  * A service that is a child of this JVM. If it dies, the next request starts another. Clients with the same settings
@@ -18,10 +20,12 @@ import java.util.concurrent.TimeoutException;
 final class PrivateService implements Service {
     /** A request can fail this long before the JVM learns that the service has died. */
     private static final long EXIT_NOTICE_MS = 100;
-    /** The longest pause between two looks for a response that no thread waits for. */
-    private static final long MAX_POLL_MS = 100;
     /** The services that have clients. Its monitor also guards {@link #clients} and {@link #keepsLeasesAtEnd}. */
-    private static final Map<Settings, PrivateService> OPEN = new HashMap<>();
+    private static final Map<List<Object>, PrivateService> OPEN = new HashMap<>();
+    private static final AtomicLong LAST_REQUEST_ID = new AtomicLong();
+
+    final StoreClock clock = new StoreClock();
+    final Meter meter;
 
     private final Settings settings;
     private int clients;
@@ -33,6 +37,7 @@ final class PrivateService implements Service {
 
     private PrivateService(Settings settings) {
         this.settings = settings;
+        this.meter = new Meter(settings.metricGroups());
         this.keepsLeasesAtEnd = Boolean.FALSE.equals(settings.takeover());
     }
 
@@ -40,16 +45,24 @@ final class PrivateService implements Service {
     static PrivateService join(Settings settings) {
         PrivateService service;
         synchronized (OPEN) {
-            service = OPEN.computeIfAbsent(settings, PrivateService::new);
+            service = OPEN.computeIfAbsent(settings.key(), key -> new PrivateService(settings));
             service.clients++;
         }
         CompletableFuture<ServiceProcess> start = service.startIfNeeded();
+        WarmUp.runOnce();
         Throwable error = start.handle((process, failure) -> failure).join();
         if (error != null) {
             service.leave(true);
             throw ownCopy(error.getCause());
         }
         return service;
+    }
+
+    /** Returns the services that have clients. */
+    static List<PrivateService> open() {
+        synchronized (OPEN) {
+            return List.copyOf(OPEN.values());
+        }
     }
 
     /** Ends the service if this was its last client. Unless {@code isIdle}, work still runs, so its locks must stay. */
@@ -59,7 +72,7 @@ final class PrivateService implements Service {
             if (--clients > 0) {
                 return;
             }
-            OPEN.remove(settings);
+            OPEN.remove(settings.key());
         }
         synchronized (this) {
             hasEnded = true;
@@ -75,6 +88,12 @@ final class PrivateService implements Service {
         return "the private service";
     }
 
+    /** Only this JVM talks to the service, so a counter will do, which is cheaper than a random id. */
+    @Override
+    public String newRequestId() {
+        return Long.toString(LAST_REQUEST_ID.incrementAndGet());
+    }
+
     @Override
     public Response send(Request request, byte[] body) throws IOException, InterruptedException {
         if (Thread.interrupted()) {
@@ -82,18 +101,17 @@ final class PrivateService implements Service {
         }
         ServiceProcess process = awaitProcess(request.timeoutMs());
         try {
-            PrivateConnection connection = begin(process, request, body);
+            PrivateConnection connection = process.connection();
+            long id = request.id() == null ? LAST_REQUEST_ID.incrementAndGet() : Long.parseLong(request.id());
+            PrivateConnection.Call call = connection.begin(id, request, body);
             if (request.id() == null) {
-                return awaitOrClose(process, connection);
-            }
-            // This request can bring a grant, so after an interrupt, another thread has to read its response.
-            if (Background.wouldOccupyCarrier()) {
-                return Service.onAnotherThread(() -> awaitOrClose(process, connection));
+                return awaitOrAbandon(connection, call);
             }
             try {
-                return await(process, connection);
+                return connection.await(call);
             } catch (InterruptedException interrupted) {
-                throw new Abandoned(Background.submitForCaller(() -> awaitOrClose(process, connection)));
+                // This request can bring a grant, so another thread has to read its response.
+                throw new Abandoned(Background.submitForCaller(() -> awaitOrAbandon(connection, call)));
             }
         } catch (IOException error) {
             process.diagnose(EXIT_NOTICE_MS);
@@ -102,20 +120,11 @@ final class PrivateService implements Service {
     }
 
     @Override
-    public CompletableFuture<Response> sendWithoutThread(Request request, byte[] body) {
-        CompletableFuture<Response> response = new CompletableFuture<>();
-        try {
-            ServiceProcess process = awaitProcess(0);
-            try {
-                poll(process, begin(process, request, body), response, 1);
-            } catch (IOException error) {
-                process.diagnose(0);
-                throw error;
-            }
-        } catch (IOException | InterruptedException | FencepostException error) {
-            response.completeExceptionally(error);
+    public void cancel(String requestId) {
+        ServiceProcess process = started.exceptionally(neverStarted -> null).getNow(null);
+        if (process != null) {
+            process.cancel(Long.parseLong(requestId));
         }
-        return response;
     }
 
     private ServiceProcess awaitProcess(long timeoutMs) throws ConnectException, InterruptedException {
@@ -151,55 +160,13 @@ final class PrivateService implements Service {
                 : new UnavailableException("unreachable", "cannot start the private service: " + error, error);
     }
 
-    private static PrivateConnection begin(ServiceProcess process, Request request, byte[] body) throws IOException {
-        PrivateConnection connection = process.borrow();
-        try {
-            connection.begin(request, body);
-            return connection;
-        } catch (IOException error) {
-            connection.close();
-            throw error;
-        }
-    }
-
-    /** Waits for the response, and returns the connection to the pool. An interrupt leaves the request open. */
-    private static Response await(ServiceProcess process, PrivateConnection connection)
+    private static Response awaitOrAbandon(PrivateConnection connection, PrivateConnection.Call call)
             throws IOException, InterruptedException {
         try {
-            Response response = connection.await();
-            process.giveBack(connection);
-            return response;
-        } catch (IOException error) {
-            connection.close();
-            throw error;
-        }
-    }
-
-    /** Like {@link #await}, but an interrupt closes the connection. */
-    private static Response awaitOrClose(ServiceProcess process, PrivateConnection connection)
-            throws IOException, InterruptedException {
-        try {
-            return await(process, connection);
+            return connection.await(call);
         } catch (InterruptedException interrupted) {
-            connection.close();
+            connection.abandon(call);
             throw interrupted;
-        }
-    }
-
-    private static void poll(
-            ServiceProcess process, PrivateConnection connection, CompletableFuture<Response> response, long pauseMs) {
-        try {
-            Response arrived = connection.poll();
-            if (arrived == null) {
-                long nextMs = Math.min(2 * pauseMs, MAX_POLL_MS);
-                Background.overtake(pauseMs, () -> poll(process, connection, response, nextMs));
-            } else {
-                process.giveBack(connection);
-                response.complete(arrived);
-            }
-        } catch (IOException error) {
-            connection.close();
-            response.completeExceptionally(error);
         }
     }
 }

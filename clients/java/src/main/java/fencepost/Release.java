@@ -18,8 +18,7 @@ final class Release {
     private final Endpoint endpoint;
     private final String operation;
     private final JsonObject fields;
-    /** It has stopped, and only tells how long the lease lasts. */
-    private final Watchdog watchdog;
+    private final Lease lease;
     /** A run without a recorded end counts as failed, so it always gets the full wait. */
     private final boolean isRun;
     private final Stopwatch began = new Stopwatch();
@@ -28,11 +27,11 @@ final class Release {
     /** Whether an attempt had an unknown outcome. A later one that finds the lease gone then proves no loss. */
     private boolean mayHaveReleased;
 
-    Release(Endpoint endpoint, String operation, JsonObject fields, Watchdog watchdog) {
+    Release(Endpoint endpoint, String operation, JsonObject fields, Lease lease) {
         this.endpoint = endpoint;
         this.operation = operation;
         this.fields = fields;
-        this.watchdog = watchdog;
+        this.lease = lease;
         this.isRun = operation.equals("finish");
     }
 
@@ -59,7 +58,7 @@ final class Release {
         } catch (LeaseLostException error) {
             // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
             // The service accepts the end of a run even then, so it rejects that only after a real loss.
-            boolean mayHaveRunOut = !isRun && attempts > 1 && watchdog.remainingMs() == 0;
+            boolean mayHaveRunOut = !isRun && attempts > 1 && lease.remainingMs() == 0;
             if (!mayHaveReleased && !mayHaveRunOut) {
                 throw error;
             }
@@ -90,7 +89,7 @@ final class Release {
                 if (error.isFromStore() && !isReasonKnown) {
                     warnOfFailure(endpoint.name(), error);
                 }
-                if (watchdog.remainingMs() > 0) {
+                if (lease.remainingMs() > 0) {
                     repeatInBackground(isLost, isReasonKnown || error.isFromStore());
                 }
             } catch (FencepostException | InterruptedException error) {

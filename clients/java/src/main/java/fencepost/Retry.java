@@ -48,6 +48,9 @@ enum Retry {
         if (failure.code().equals("busy")) {
             return mayRejoin && failure.hadLongestWait() ? REJOIN : GIVE_UP;
         }
+        if (failure.code().equals("outdated")) {
+            return wait.hasUntriedService() ? NEXT_SERVICE : GIVE_UP;
+        }
 
         boolean isGone = SERVICE_IS_GONE.contains(failure.code());
         boolean isOutage = isGone || SERVICE_CANNOT_SERVE.contains(failure.code());

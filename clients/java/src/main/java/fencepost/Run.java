@@ -9,12 +9,16 @@ import java.util.function.BooleanSupplier;
 public final class Run extends Lease {
     private final Instant tick;
     private final int attempt;
+    /** For how long after the grant another attempt would repeat this run, as the service has said. */
+    private final long repeatableForMs;
+    private final Stopwatch sinceGrant = new Stopwatch();
     private volatile Outcome outcome = Outcome.NOT_STARTED;
 
     Run(Endpoint endpoint, Grant grant, JsonObject reply) {
         super(endpoint, grant, "finish", new JsonObject());
         this.tick = Instant.ofEpochMilli(reply.get("tick_unix_ms").getAsLong());
         this.attempt = reply.get("attempt").getAsInt();
+        this.repeatableForMs = reply.has("repeatable_for_ms") ? reply.get("repeatable_for_ms").getAsLong() : 0;
     }
 
     /** Returns the time for which this run was scheduled. Unlike the clock, it is the same for each attempt. */
@@ -25,6 +29,11 @@ public final class Run extends Lease {
     /** Returns which attempt for this scheduled time it is, counted from 1 across all hosts. */
     public int attempt() {
         return attempt;
+    }
+
+    /** Whether a shutdown has to wait for this run, because its lease is intact and nobody would repeat it. */
+    boolean mustFinish() {
+        return sinceGrant.elapsedMs() >= repeatableForMs && remainingMs() > 0;
     }
 
     /** Runs the task, unless the job is stopped, and notes how it has ended. */

@@ -5,12 +5,12 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.io.BufferedReader;
 import java.io.IOException;
+import java.net.ConnectException;
 import java.nio.charset.Charset;
 import java.nio.file.Files;
 import java.nio.file.Path;
-import java.util.ArrayDeque;
 import java.util.ArrayList;
-import java.util.Deque;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
@@ -19,7 +19,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 
 /**
- * One run of {@code fencepost serve --private}, with a pool of idle connections. The program prints its address on
+ * One run of {@code fencepost serve --private}, with the connection to it. The program prints its address on
  * stdout and its log on stderr, and reads from stdin whether to keep or release our leases at its end. It ends when
  * stdin closes, so it ends with the JVM, however that ends, and not with the thread that has started it.
  */
@@ -28,21 +28,17 @@ final class ServiceProcess {
     private static final long START_TIMEOUT_MS = 60_000;
     /** A service that is told to end may still wait for its store. This limit too is for a program that hangs. */
     private static final long END_TIMEOUT_MS = 15_000;
-    /** After a crowd of waiters, idle connections must not use up the service's limit. */
-    private static final int MAX_IDLE = 128;
-    /** Well below the service's own limit, so that no request meets a connection that is closing. */
-    private static final long MAX_IDLE_MS = 30_000;
     /** How a warning begins in the program's log. */
     private static final String WARNING = "WARN ";
     /** The kind of problem for each exit code of the program. */
-    private static final Map<Integer, String> PROBLEMS =
+    static final Map<Integer, String> PROBLEMS =
             Map.of(64, "invalid", 69, "unavailable", 77, "forbidden", 78, "store");
 
     private final Process process;
     private final CompletableFuture<Integer> exitCode = new CompletableFuture<>();
     private final AtomicBoolean isRetired = new AtomicBoolean();
-    /** The latest is first. Guarded by its own monitor. */
-    private final Deque<PrivateConnection> idle = new ArrayDeque<>();
+    /** Null until the first request. The monitor guards its changes. */
+    private volatile PrivateConnection connection;
     /** The program's log, until it is known whether the start has failed. Guarded by its own monitor. */
     private final List<String> earlyMessages = new ArrayList<>();
     /** Null until the service listens. */
@@ -52,7 +48,12 @@ final class ServiceProcess {
      * How to start a service. Unless the user has set them, {@code program} is just "fencepost", and {@code namespace}
      * and {@code takeover} are null.
      */
-    record Settings(String program, String store, String namespace, Boolean takeover) {}
+    record Settings(String program, String store, String namespace, Boolean takeover, List<String> metricGroups) {
+        /** A record's own {@code hashCode} and {@code equals} generate dozens of classes at their first call. */
+        List<Object> key() {
+            return Arrays.asList(program, store, namespace, takeover, metricGroups);
+        }
+    }
 
     private ServiceProcess(Process process) {
         this.process = process;
@@ -61,6 +62,9 @@ final class ServiceProcess {
     /** Starts the program, and waits until it has opened the store. */
     static ServiceProcess start(Settings settings) {
         ProcessBuilder builder = new ProcessBuilder(settings.program(), "serve", "--private");
+        for (String prefix : settings.metricGroups()) {
+            builder.command().add("--metric-group=" + checkEncoding("metric group", prefix));
+        }
         // Other users can read the arguments of a process, but not its environment.
         builder.environment().put("FENCEPOST_STORE", checkEncoding("store's URL", settings.store()));
         if (settings.namespace() != null) {
@@ -79,26 +83,31 @@ final class ServiceProcess {
         return isRetired.get();
     }
 
-    PrivateConnection borrow() throws IOException {
-        synchronized (idle) {
-            while (!idle.isEmpty() && idle.getLast().idleMs() >= MAX_IDLE_MS) {
-                idle.removeLast().close();
-            }
-            if (!idle.isEmpty()) {
-                return idle.removeFirst();
-            }
-        }
-        return new PrivateConnection(socket);
+    PrivateConnection connection() throws IOException {
+        PrivateConnection known = connection;
+        return known != null && known.isOpen() ? known : connect();
     }
 
-    void giveBack(PrivateConnection connection) {
-        synchronized (idle) {
-            if (connection.isOpen() && idle.size() < MAX_IDLE && !isRetired()) {
-                idle.addFirst(connection);
-                return;
-            }
+    void cancel(long requestId) {
+        if (connection != null) {
+            connection.cancel(requestId);
         }
-        connection.close();
+    }
+
+    private synchronized PrivateConnection connect() throws IOException {
+        if (isRetired()) {
+            throw new ConnectException("it has ended");
+        }
+        if (connection == null || !connection.isOpen()) {
+            connection = new PrivateConnection(socket);
+        }
+        return connection;
+    }
+
+    private synchronized void closeConnection() {
+        if (connection != null) {
+            connection.close(new IOException("it has ended"));
+        }
     }
 
     /** After a failed request, retires the process if it dies within {@code noticeMs}, or has lost its socket. */
@@ -119,7 +128,7 @@ final class ServiceProcess {
     }
 
     /** Starts the program that the user has named, or else that of a platform jar, or else the one on the PATH. */
-    private static Process launch(ProcessBuilder builder, String program) {
+    static Process launch(ProcessBuilder builder, String program) {
         String jarProblem = null;
         try {
             Process packaged = program.equals("fencepost") ? PackagedProgram.start(builder) : null;
@@ -158,7 +167,7 @@ final class ServiceProcess {
     }
 
     /** The JVM encodes a child's environment by its locale, and a garbled value would silently select other locks. */
-    private static String checkEncoding(String what, String value) {
+    static String checkEncoding(String what, String value) {
         boolean isUtf8 =
                 Charset.defaultCharset().equals(UTF_8) && "UTF-8".equals(System.getProperty("sun.jnu.encoding"));
         if (!isUtf8 && !US_ASCII.newEncoder().canEncode(value)) {
@@ -232,10 +241,7 @@ final class ServiceProcess {
         if (isRetired.getAndSet(true)) {
             return false;
         }
-        synchronized (idle) {
-            idle.forEach(PrivateConnection::close);
-            idle.clear();
-        }
+        closeConnection();
         tell(instruction);
         try {
             process.getOutputStream().close();

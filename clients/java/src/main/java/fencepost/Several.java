@@ -2,6 +2,7 @@ package fencepost;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import com.google.gson.JsonObject;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
@@ -53,15 +54,8 @@ public final class Several implements AutoCloseable {
     static Several take(Fencepost locks, Collection<String> names, Options options) throws InterruptedException {
         Several several = new Several(names, options);
         Options each = options.onLoss(several::reportLoss);
-        Stopwatch began = new Stopwatch();
         try {
-            for (String name : several.names) {
-                several.leases.add(locks.lock(name, each));
-                if (options.waitMs() != Long.MAX_VALUE) {
-                    long leftMs = options.waitMs() - began.elapsedMs();
-                    each = each.withWaitMs(leftMs < MIN_WAIT_MS ? 0 : leftMs);
-                }
-            }
+            several.takeAll(locks, each);
             synchronized (several) {
                 several.hasAllLocks = true;
             }
@@ -97,7 +91,7 @@ public final class Several implements AutoCloseable {
         if (!names.contains(name)) {
             throw new InvalidRequestException(name + " is not one of these locks");
         }
-        return leases.get(names.indexOf(name)).fence();
+        return leases.get(0) instanceof CombinedLease all ? all.fence(name) : leases.get(names.indexOf(name)).fence();
     }
 
     /** Throws a {@link LeaseLostException} unless all the locks are still held. It sends no request. */
@@ -113,6 +107,47 @@ public final class Several implements AutoCloseable {
             Lease.warnOfLoss(loss);
         } else if (loss != null) {
             throw loss;
+        }
+    }
+
+    /** Renews all the leases now, and so throws a {@link LeaseLostException} unless the store still has them. */
+    void confirm() throws InterruptedException {
+        for (Lease lease : leases) {
+            lease.confirm();
+        }
+    }
+
+    /**
+     * Takes free locks with one request. If it has to wait, it takes them one by one, because a service that died
+     * during its wait would be the only one to know the locks that it had already got.
+     */
+    private void takeAll(Fencepost locks, Options each) throws InterruptedException {
+        Stopwatch began = new Stopwatch();
+        JsonObject fields = options.toFields();
+        boolean isExclusive = !fields.has("shared") && !fields.has("permits"); // the service takes no others together
+        if (names.size() == 1 || !isExclusive) {
+            takeOneByOne(locks, each, began);
+            return;
+        }
+        try {
+            leases.add(locks.lockAll(names, each.withWaitMs(0)));
+        } catch (BusyException | UnavailableException failure) {
+            long leftMs = options.waitMs() - began.elapsedMs();
+            if (leftMs <= 0) {
+                throw failure;
+            }
+            takeOneByOne(locks, options.waitMs() == Long.MAX_VALUE ? each : each.withWaitMs(leftMs), began);
+        }
+    }
+
+    private void takeOneByOne(Fencepost locks, Options first, Stopwatch began) throws InterruptedException {
+        Options each = first;
+        for (String name : names) {
+            leases.add(locks.lock(name, each));
+            if (options.waitMs() != Long.MAX_VALUE) {
+                long leftMs = options.waitMs() - began.elapsedMs();
+                each = each.withWaitMs(leftMs < MIN_WAIT_MS ? 0 : leftMs);
+            }
         }
     }
 
@@ -139,13 +174,16 @@ public final class Several implements AutoCloseable {
     }
 
     /** Releases the locks at the same time, since each release can wait for its timeout. Returns a loss or null. */
-    private LeaseLostException end() {
+    LeaseLostException end() {
         synchronized (this) {
             reportsLoss = false;
             if (hasInterrupted && Thread.currentThread() == holder) {
                 hasInterrupted = false;
                 Thread.interrupted();
             }
+        }
+        if (leases.size() == 1) {
+            return leases.get(0).end();
         }
         List<CompletableFuture<LeaseLostException>> releases = new ArrayList<>();
         leases.forEach(lease -> releases.add(CompletableFuture.supplyAsync(lease::end, Background::execute)));

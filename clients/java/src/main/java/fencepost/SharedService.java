@@ -7,13 +7,17 @@ import java.net.URISyntaxException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
-import java.net.http.HttpTimeoutException;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
-import java.util.concurrent.CompletableFuture;
+import java.util.UUID;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 
 /** A service that somebody else runs. It may be behind TLS or a proxy, so requests go through the JDK's client. */
 final class SharedService implements Service {
+    private static final long CANCEL_TIMEOUT_MS = 1000;
+
     private final HttpClient http;
     private final String url;
     private final String token;
@@ -33,28 +37,41 @@ final class SharedService implements Service {
     }
 
     @Override
-    public Response send(Request request, byte[] body) throws IOException, InterruptedException {
-        return request.id() == null ? exchange(request, body) : Service.onAnotherThread(() -> exchange(request, body));
+    public String newRequestId() {
+        return UUID.randomUUID().toString();
     }
 
     @Override
-    public CompletableFuture<Response> sendWithoutThread(Request request, byte[] body) {
-        CompletableFuture<Response> response = new CompletableFuture<>();
-        Stopwatch sent = new Stopwatch();
-        // The JDK completes its own future in the common pool, which may be busy, so only early failures wait for it.
-        http.sendAsync(build(request, body), head -> {
-            HttpResponse.BodySubscriber<String> reader = TimedBody.handler(sent, request.timeoutMs()).apply(head);
-            reader.getBody().thenAccept(text -> response.complete(new Response(head.statusCode(), text, sent)));
-            return reader;
-        }).whenComplete((late, error) -> {
-            if (error != null) {
-                response.completeExceptionally(error.getCause() != null ? error.getCause() : error);
+    public Response send(Request request, byte[] body) throws IOException, InterruptedException {
+        return request.id() == null ? exchange(request, body) : onAnotherThread(() -> exchange(request, body));
+    }
+
+    @Override
+    public void cancel(String requestId) throws InterruptedException {
+        byte[] body = ("{\"request\":\"" + requestId + "\"}").getBytes(StandardCharsets.UTF_8);
+        try {
+            exchange(new Request("cancel", null, null, CANCEL_TIMEOUT_MS, null), body);
+        } catch (IOException unreachable) {
+            return; // the caller tries again
+        }
+    }
+
+    /** Runs the exchange of a request with an id where the caller's interrupt cannot reach it. */
+    private static Response onAnotherThread(Callable<Response> exchange) throws IOException, Abandoned {
+        Future<Response> response = Background.submitForCaller(exchange);
+        try {
+            return response.get();
+        } catch (InterruptedException interrupted) {
+            throw new Abandoned(response);
+        } catch (ExecutionException failed) {
+            if (failed.getCause() instanceof IOException error) {
+                throw error;
             }
-        });
-        Future<?> timer = Background.schedule(
-                request.timeoutMs(), () -> response.completeExceptionally(new HttpTimeoutException("timed out")));
-        response.whenComplete((value, error) -> timer.cancel(false));
-        return response;
+            if (failed.getCause() instanceof Error error) {
+                throw error;
+            }
+            throw (RuntimeException) failed.getCause(); // only a cancellation interrupts the exchange
+        }
     }
 
     private Response exchange(Request request, byte[] body) throws IOException, InterruptedException {

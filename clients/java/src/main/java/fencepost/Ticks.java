@@ -3,31 +3,29 @@ package fencepost;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
-import fencepost.Decision.LastRun;
 import fencepost.Transport.Reply;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
+import java.util.function.LongSupplier;
 
-/** The rounds of a scheduled job: sleep until a tick may need this host, ask the service whether to run, and run. */
+/**
+ * The rounds of a scheduled job: sleep until a tick may need this host, ask for a run, and run. The job tells the
+ * service what it remembers, and the service decides.
+ */
 final class Ticks implements Job.Rounds<Run> {
-    /** Timers stand still while the machine sleeps, so a wait for a tick reads the clocks this often. */
-    private static final long READ_CLOCKS_MS = 10_000;
-
     private final Acquisition<Run> acquisition;
     private final Options options;
     private final Task<? super Run> task;
-    private final Stopwatch started = new Stopwatch();
+    private final JobTimer timer = new JobTimer();
+    private final LongSupplier sinceStartMs = timer.stopwatch();
     /** The last warning from each source. The service repeats them at each tick. */
     private final Map<String, String> warnings = new HashMap<>();
     /** The latest tick for which {@code begin} has answered. */
-    private long handledTick = Long.MIN_VALUE;
-    /** The tick for which the job calls {@code begin} now. */
-    private long awaitedTick = Long.MIN_VALUE;
+    private long handledTick;
     /** Null before this host's first run. */
-    private Stopwatch sinceRun;
-    private LastRun lastRun = LastRun.NONE;
+    private LongSupplier sinceRunMs;
+    private boolean hasFailed;
     /** Until the service has accepted the job, it refuses what it would later only warn of. */
     private boolean isAccepted;
 
@@ -37,81 +35,104 @@ final class Ticks implements Job.Rounds<Run> {
         this.task = task;
     }
 
-    /** Asks for the next tick. The service reads the schedule, and its clock decides. */
-    Reply askForNext() throws InterruptedException {
+    Job start() {
         Endpoint job = acquisition.endpoint();
-        JsonObject fields = options.toFields();
-        fields.addProperty("strict", !isAccepted);
-        Reply reply = job.failOver(() -> job.post("next", fields, Transport.TIMEOUT_MS));
-        isAccepted = true;
-        warnOnce("next", reply.body().get("warning"));
-        return reply;
+        job.transport.clock.timers.add(timer);
+        try {
+            return Job.start(job.name(), job.transport.activities, this::askForNext, this);
+        } catch (RuntimeException refused) {
+            end();
+            throw refused;
+        }
     }
 
     @Override
     public Run acquire() throws InterruptedException {
-        sleepUntilDue();
+        long tick = sleepUntilDue();
         try {
-            return begin();
+            return begin(tick);
         } catch (UnavailableException error) {
             if (!Acquisition.isLateGrant(error)) {
                 throw error;
             }
             // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.
-            return begin();
+            return begin(tick);
         }
     }
 
     @Override
     public boolean run(Run run, BooleanSupplier isStopped) throws Exception {
-        lastRun = LastRun.JUST_FAILED; // unless it gets to the end
+        hasFailed = true; // unless it gets to the end
         try {
             run.run(lease -> {
                 run.perform(task, options, isStopped);
                 return null;
             });
         } finally {
-            sinceRun = new Stopwatch();
+            sinceRunMs = timer.stopwatch();
         }
-        lastRun = LastRun.SUCCEEDED;
+        hasFailed = false;
         return true;
     }
 
-    /** Returns at the next tick, or at once if the latest one has begun or was missed. */
-    private void sleepUntilDue() throws InterruptedException {
-        while (true) {
-            Decision.Next next = new Decision.Next(askForNext().body());
-            long sinceRunMs = sinceRun == null ? 0 : sinceRun.elapsedMs();
-            Decision.Host host =
-                    new Decision.Host(handledTick, started.elapsedMs(), lastRun, sinceRunMs, options.waitMs());
-            if (Decision.arrivalOf(next, host) == Decision.Arrival.AFTER) {
-                warnOnce("missed", next.reply().get("missed"));
-            }
+    @Override
+    public void pause(long timeMs) throws InterruptedException {
+        timer.sleep(timeMs);
+    }
 
-            Decision decision = Decision.decide(next, host);
-            if (lastRun == LastRun.JUST_FAILED) {
-                lastRun = LastRun.FAILED;
-            }
-            if (decision.kind() == Decision.Kind.RETRY) {
-                return; // the job still awaits the tick of its failed run
-            }
-            sleep(decision.afterMs());
-            if (decision.kind() != Decision.Kind.WAIT) {
-                awaitedTick = decision.tick();
-                return;
+    @Override
+    public void end() {
+        acquisition.endpoint().transport.clock.timers.remove(timer);
+    }
+
+    /** Returns a tick as soon as it may need this host. */
+    private long sleepUntilDue() throws InterruptedException {
+        while (true) {
+            JsonObject step = askForNext().body().getAsJsonObject("step");
+            timer.sleep(step.get("after_ms").getAsLong());
+            if (step.get("begin_tick_unix_ms") instanceof JsonPrimitive tick) {
+                return tick.getAsLong();
             }
         }
     }
 
-    private Run begin() throws InterruptedException {
+    private Reply askForNext() throws InterruptedException {
+        Endpoint job = acquisition.endpoint();
+        Reply reply = job.failOver(() -> {
+            JsonObject fields = options.toFields();
+            fields.addProperty("strict", !isAccepted);
+            fields.add("timer", memory());
+            return job.send(job.requestToBegin("next", fields, Transport.TIMEOUT_MS, null));
+        });
+        isAccepted = true;
+        warnOnce("next", reply.body().get("warning"));
+        warnOnce("missed", reply.body().get("missed"));
+        return reply;
+    }
+
+    private JsonObject memory() {
+        JsonObject memory = new JsonObject();
+        memory.addProperty("started_ms_ago", sinceStartMs.getAsLong());
+        memory.addProperty("handled_tick_unix_ms", handledTick);
+        memory.addProperty("wait_ms", options.waitMs());
+        if (sinceRunMs != null) {
+            JsonObject lastRun = new JsonObject();
+            lastRun.addProperty("ended_ms_ago", sinceRunMs.getAsLong());
+            lastRun.addProperty("failed", hasFailed);
+            memory.add("last_run", lastRun);
+        }
+        return memory;
+    }
+
+    private Run begin(long tick) throws InterruptedException {
+        acquisition.fields().addProperty("tick_unix_ms", tick);
         try {
             Acquisition.Result<Run> begun = acquisition.await(options);
             warnOnce("begin", begun.reply().body().get("warning"));
-            JsonElement tick = begun.reply().body().get("tick_unix_ms");
-            handledTick = Math.max(handledTick, tick instanceof JsonPrimitive value ? value.getAsLong() : awaitedTick);
+            handledTick = Math.max(handledTick, begun.reply().body().get("tick_unix_ms").getAsLong());
             return begun.lease();
         } catch (BusyException busy) {
-            handledTick = Math.max(handledTick, awaitedTick);
+            handledTick = Math.max(handledTick, tick);
             throw busy;
         }
     }
@@ -121,12 +142,6 @@ final class Ticks implements Job.Rounds<Run> {
         if (warning != null && !warnings.containsValue(warning)) {
             warnings.put(source, warning);
             Log.warn(warning);
-        }
-    }
-
-    private static void sleep(long timeMs) throws InterruptedException {
-        for (Stopwatch began = new Stopwatch(); began.elapsedMs() < timeMs; ) {
-            TimeUnit.MILLISECONDS.sleep(Math.min(timeMs - began.elapsedMs(), READ_CLOCKS_MS));
         }
     }
 }

@@ -13,7 +13,6 @@ import java.net.SocketTimeoutException;
 import java.net.http.HttpConnectTimeoutException;
 import java.net.http.HttpTimeoutException;
 import java.util.List;
-import java.util.function.Consumer;
 import javax.net.ssl.SSLException;
 
 /** Sends JSON to the services, and turns their errors into exceptions. It also holds one client's shared state. */
@@ -28,13 +27,16 @@ final class Transport {
 
     /** The service's limit. It closes the connection of a much longer request, which would look like an outage. */
     private static final int MAX_BODY_BYTES = 260 * 1024;
+    private static final int MAX_BATCH_BYTES = 2 * 1024 * 1024;
     private static final String PROBLEMS = "/problems/";
 
     final List<Service> services;
-    final RenewalQueue renewals = new RenewalQueue();
-    /** The repeats of failed releases have threads of their own, so that they delay no renewal. */
-    final RenewalQueue releases = new RenewalQueue();
+    final Renewals renewals = new Renewals();
+    final ReleaseQueue releases = new ReleaseQueue();
     final Activities activities = new Activities();
+    final StoreClock clock;
+    /** Null unless the service is private. */
+    final Meter meter;
     /** The index of the service that new calls try first. */
     volatile int preferred;
     /** Whether a service or a proxy has ever accepted a connection. Until then, the URL may be wrong. */
@@ -60,6 +62,8 @@ final class Transport {
             throw new InvalidRequestException("the list of URLs is empty; name at least one service");
         }
         this.services = services;
+        this.clock = services.get(0) instanceof PrivateService own ? own.clock : new StoreClock();
+        this.meter = services.get(0) instanceof PrivateService own ? own.meter : null;
     }
 
     Reply send(Service service, Request request) throws InterruptedException {
@@ -67,22 +71,12 @@ final class Transport {
             throw Activities.closed();
         }
         try {
-            return read(service, request, service.send(request, encode(request.fields())));
+            return read(service, request, service.send(request, encode(request)));
+        } catch (PrivateConnection.Outdated error) {
+            throw Protocol.outdated(service);
         } catch (IOException error) {
             throw unreachable(service, error);
         }
-    }
-
-    /** Like {@link #send}, but returns at once. {@code onEnd} gets what returns the reply or throws the failure. */
-    void sendWithoutThread(Service service, Request request, Consumer<Endpoint.Attempt> onEnd) {
-        service.sendWithoutThread(request, encode(request.fields())).whenComplete((response, error) -> {
-            onEnd.accept(() -> {
-                if (error != null) {
-                    throw unreachable(service, error);
-                }
-                return read(service, request, response);
-            });
-        });
     }
 
     Reply read(Service service, Request request, Response response) {
@@ -114,6 +108,26 @@ final class Transport {
                 || cause instanceof HttpTimeoutException && !(cause instanceof HttpConnectTimeoutException);
     }
 
+    static boolean isProblem(JsonObject body) {
+        return text(body, "type").startsWith(PROBLEMS);
+    }
+
+    /** {@code name} is the lock that was busy, unless the problem names one of several. */
+    static FencepostException exceptionFor(JsonObject problem, String name) {
+        String code = text(problem, "type").substring(PROBLEMS.length());
+        if (code.equals("busy")) {
+            Holder holder = problem.get("holder") instanceof JsonObject party ? Holder.parse(party) : null;
+            String lock = problem.has("lock") ? text(problem, "lock") : name;
+            return new BusyException(text(problem, "detail"), lock, holder);
+        }
+        if (code.equals("lost")) {
+            return new LeaseLostException(text(problem, "detail"), null, text(problem, "reason"));
+        }
+        return code.equals("invalid") && text(problem, "field").equals("name")
+                ? InvalidRequestException.aboutName(text(problem, "detail"))
+                : FencepostException.of(code, text(problem, "detail"));
+    }
+
     private UnavailableException unreachable(Service service, Throwable error) {
         if (!mayBeWrongUrl(error)) {
             hasConnected = true;
@@ -122,14 +136,15 @@ final class Transport {
         return new UnavailableException("unreachable", "no reply from " + service.name() + ": " + error + hint, error);
     }
 
-    private static byte[] encode(JsonObject fields) {
-        if (fields == null) {
+    private static byte[] encode(Request request) {
+        if (request.fields() == null) {
             return null;
         }
-        byte[] body = fields.toString().getBytes(UTF_8);
-        if (body.length > MAX_BODY_BYTES) {
+        byte[] body = request.fields().toString().getBytes(UTF_8);
+        int limit = request.path().startsWith("leases/") ? MAX_BATCH_BYTES : MAX_BODY_BYTES;
+        if (body.length > limit) {
             throw FencepostException.of("too-large", "the request has " + body.length + " bytes, and the limit is "
-                    + MAX_BODY_BYTES + "; use a shorter value");
+                    + limit + "; use a shorter value");
         }
         return body;
     }
@@ -147,15 +162,9 @@ final class Transport {
         if (body != null && status < 300) {
             return body;
         }
-        if (body != null && text(body, "type").startsWith(PROBLEMS)) {
-            String code = text(body, "type").substring(PROBLEMS.length());
-            if (code.equals("busy")) {
-                Holder holder = body.get("holder") instanceof JsonObject party ? Holder.parse(party) : null;
-                throw new BusyException(text(body, "detail"), request.name(), holder);
-            }
-            throw code.equals("invalid") && text(body, "field").equals("name")
-                    ? InvalidRequestException.aboutName(text(body, "detail"))
-                    : FencepostException.of(code, text(body, "detail"));
+        if (body != null && isProblem(body)) {
+            boolean isOutdated = Protocol.isFromOlderService(text(body, "type"), text(body, "field"), request.path());
+            throw isOutdated ? Protocol.outdated(service) : exceptionFor(body, request.name());
         }
 
         // A caller can repeat other calls after a proxy's timeout or rate limit, but the result of once would be lost.

@@ -1,6 +1,6 @@
 package fencepost;
 
-/** Thrown if the service or its store is unreachable, stopping or full. A later attempt may succeed. */
+/** Thrown if the service or its store is unreachable, stopping, full or too old. A later attempt may succeed. */
 public final class UnavailableException extends FencepostException {
     private static final long serialVersionUID = 1L;
 

@@ -1,0 +1,199 @@
+package fencepost;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.List;
+import javax.sql.DataSource;
+
+/**
+ * A transaction manager of Spring, in which {@link Fencepost#fenced} runs its work. You need this for JPA. For
+ * {@code JdbcTemplate} alone, it is enough to pass the {@code DataSource}.
+ */
+public final class SpringTransactions {
+    // The statuses of TransactionSynchronization.
+    private static final int COMMITTED = 0;
+    private static final int ROLLED_BACK = 1;
+    private static final int UNKNOWN = 2;
+    /** The number of callbacks that our commit always registers. Any further callback is the program's. */
+    private static final int OWN_CALLBACKS = 2;
+
+    final DataSource pool;
+
+    private final Spring spring;
+    private final Object manager;
+
+    private SpringTransactions(Spring spring, Object manager) {
+        this.spring = spring;
+        this.manager = manager;
+        this.pool = (DataSource) Spring.call(manager.getClass(), manager, "getDataSource");
+        if (pool == null) {
+            throw new InvalidRequestException("the transaction manager has no DataSource; call its setDataSource");
+        }
+    }
+
+    /**
+     * Wraps a {@code PlatformTransactionManager} for one {@code DataSource}, such as {@code JpaTransactionManager}. The
+     * parameter has no such type, because this package does not depend on Spring.
+     */
+    public static SpringTransactions of(Object transactionManager) {
+        Spring spring = Spring.find(transactionManager);
+        if (spring == null || !spring.type(Spring.MANAGER).isInstance(transactionManager)) {
+            throw new InvalidRequestException("SpringTransactions.of needs a PlatformTransactionManager, but got a "
+                    + transactionManager.getClass().getName());
+        }
+        return new SpringTransactions(spring, transactionManager);
+    }
+
+    /** Returns null without Spring. With it, a JdbcTemplate in the work would otherwise use another connection. */
+    static SpringTransactions forPool(DataSource pool) {
+        Spring spring = Spring.find(pool);
+        return spring == null ? null : new SpringTransactions(spring, spring.newManager(pool));
+    }
+
+    /** Returns null unless Spring has begun a transaction on this thread. */
+    static Connection currentConnection(DataSource pool) {
+        Spring spring = Spring.find(pool);
+        boolean isOpen = spring != null && spring.isInTransaction();
+        return isOpen ? (Connection) spring.call(Spring.CONNECTIONS, null, "getConnection", pool) : null;
+    }
+
+    void refuseOpenTransaction() {
+        if (spring.isInTransaction()) {
+            throw JdbcTransaction.insideTransaction();
+        }
+    }
+
+    Transaction begin() {
+        Open transaction = new Open();
+        try {
+            transaction.begin();
+            return transaction;
+        } catch (RuntimeException | Error error) {
+            transaction.close();
+            throw error;
+        }
+    }
+
+    private final class Open implements Transaction {
+        private final Object factory = Spring.call(manager.getClass(), manager, "getResourceFactory");
+        /** The EntityManager of the web request, while the work has another. */
+        private Object suspended;
+        private Object status;
+        private Connection connection;
+        private boolean hasPassedChecks;
+        /** Why the checks have failed. Spring cannot pass a checked exception on, and may replace any other. */
+        private Exception failure;
+        private int completion = UNKNOWN;
+
+        void begin() {
+            // With open-in-view, JPA would give the work the entities that the request has read before the lock.
+            // Spring itself sets a resource aside that belongs to some other scope.
+            Object resource = spring.call(Spring.THREAD, null, "getResource", factory);
+            String holder = "transaction.support.ResourceHolderSupport";
+            if (resource != null && !(Boolean) spring.call(holder, resource, "isSynchronizedWithTransaction")) {
+                suspended = spring.call(Spring.THREAD, null, "unbindResource", factory);
+            }
+
+            status = spring.call(Spring.MANAGER, manager, "getTransaction", (Object) null);
+            if (!(Boolean) spring.call(Spring.THREAD, null, "hasResource", pool)) {
+                throw new InvalidRequestException("the transaction manager does not share its JDBC connection, so the "
+                        + "work has not run; give the EntityManagerFactory the JpaVendorAdapter of your provider");
+            }
+            connection = (Connection) spring.call(Spring.CONNECTIONS, null, "getConnection", pool);
+        }
+
+        @Override
+        public Connection connection() {
+            return connection;
+        }
+
+        @Override
+        public void commit(Checks checks) throws SQLException, InterruptedException {
+            refuseRollbackOnly();
+            // The program's own callbacks before the commit can still write or fail, so the checks must follow them.
+            spring.synchronize("beforeCommit", unused -> {
+                runChecks(checks);
+                if (((List<?>) spring.call(Spring.THREAD, null, "getSynchronizations")).size() > OWN_CALLBACKS) {
+                    spring.synchronize("beforeCompletion", none -> refuseFailedTransaction());
+                }
+            });
+            spring.synchronize("afterCompletion", outcome -> completion = (Integer) outcome[0]);
+            try {
+                spring.call(Spring.MANAGER, manager, "commit", status);
+                if (failure != null) {
+                    // Spring can return normally after refuseFailedTransaction. The catch below throws `failure`.
+                    throw new IllegalStateException("the fenced transaction was rolled back", failure);
+                }
+            } catch (RuntimeException error) {
+                if (failure instanceof SQLException checked) {
+                    throw checked;
+                } else if (failure instanceof InterruptedException checked) {
+                    throw checked;
+                } else if (!hasPassedChecks) {
+                    throw failure instanceof RuntimeException unchecked ? unchecked : error;
+                }
+                if (completion == COMMITTED) {
+                    Log.warn("a fenced transaction has committed, but a callback after the commit has failed", error);
+                    return;
+                }
+                // With JPA, Spring also reports a rollback if the connection broke during the commit.
+                boolean isRolledBack = Jdbc.isRefusal(error) || completion == ROLLED_BACK && !Jdbc.endsSession(error);
+                throw isRolledBack ? error : new CommitUnknownException(error);
+            }
+        }
+
+        private void runChecks(Checks checks) {
+            try {
+                spring.call(Spring.STATUS, status, "flush");
+                checks.run();
+                refuseRollbackOnly();
+                hasPassedChecks = true;
+            } catch (SQLException | InterruptedException | RuntimeException error) {
+                failure = error;
+                throw new IllegalStateException("the fenced transaction must not commit", error);
+            }
+        }
+
+        /**
+         * Spring only logs the error of a beforeCompletion callback, and the server answers the COMMIT of a failed
+         * transaction with a silent rollback. So this makes the commit fail, and no afterCommit callback runs.
+         */
+        private void refuseFailedTransaction() {
+            try {
+                Jdbc.query(connection, "SELECT 1", List.of());
+            } catch (SQLException error) {
+                hasPassedChecks = false;
+                failure = !Jdbc.has(error, "25P02") ? error : new FencepostException("aborted", "a statement of a "
+                        + "beforeCompletion callback has failed, so nothing was committed; see Spring's log", error);
+                try {
+                    Jdbc.query(connection, "ROLLBACK; BEGIN; " + Sql.FORBID_COMMIT, List.of());
+                } catch (SQLException isBroken) {
+                    failure.addSuppressed(isBroken);
+                }
+            }
+        }
+
+        /** Spring would roll back without a word, or with an exception that looks like that of a failed commit. */
+        private void refuseRollbackOnly() {
+            if ((Boolean) spring.call(Spring.STATUS, status, "isRollbackOnly")) {
+                throw FencepostException.of("aborted", "the transaction is marked as rollback-only, so nothing was "
+                        + "committed; let the exceptions of JPA and of @Transactional methods pass through the work");
+            }
+        }
+
+        @Override
+        public void close() {
+            try {
+                if (status != null && !(Boolean) spring.call(Spring.STATUS, status, "isCompleted")) {
+                    spring.call(Spring.MANAGER, manager, "rollback", status);
+                }
+            } catch (RuntimeException isBroken) {
+                // The server rolls back when a connection ends, and the caller needs the error of the work.
+            } finally {
+                if (suspended != null) {
+                    spring.call(Spring.THREAD, null, "bindResource", factory, suspended);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+import type { Meter, Sample } from "./meter.js";
+import type { Service } from "./service.js";
+import { openServices } from "./sharing.js";
+import { Transport } from "./transport.js";
+
+/** Half of Prometheus's default timeout, so that it gets the client's own series while the service hangs. */
+const TIMEOUT_MS = 5000;
+
+/**
+ * Returns the metrics of all stores that this process has open through {@link Fencepost.open}, in Prometheus's text
+ * format. Append them to the response of your `/metrics`. The call sends the store no request, and never throws.
+ *
+ * A shared service reports for its clients itself, so those from `new Fencepost(url)` add nothing here.
+ */
+export async function metrics(): Promise<string> {
+  const families = new Map<string, Map<string, number>>();
+  for (const [series, value] of (await Promise.all((await openServices()).map(samplesOf))).flat()) {
+    const name = series.replace(/(_bucket|_sum|_count)?\{.*/s, "");
+    const family = families.get(name) ?? new Map<string, number>();
+    // Two stores of one kind have the same series.
+    const before = family.get(series) ?? 0;
+    family.set(series, name.endsWith("_timestamp_seconds") ? Math.max(before, value) : before + value);
+    families.set(name, family);
+  }
+
+  let text = "";
+  for (const [name, family] of families) {
+    text += `# TYPE ${name} ${typeOf(name)}\n`;
+    for (const [series, value] of family) text += `${series} ${value}\n`;
+  }
+  return text;
+}
+
+async function samplesOf(service: Service & { meter: Meter }): Promise<Sample[]> {
+  const { meter } = service;
+  const request = { path: "private/metrics", timeoutMs: TIMEOUT_MS };
+  let lines: string[] = [];
+  try {
+    const { store, text } = (await new Transport([service]).send(service, request)).body;
+    meter.store = String(store);
+    lines = String(text).split("\n");
+  } catch {
+    meter.failedScrapes++;
+  }
+
+  const toSample = (line: string, space = line.lastIndexOf(" ")): Sample => [line.slice(0, space), +line.slice(space)];
+  return [...lines.filter((line) => line.startsWith("fencepost_")).map((line) => toSample(line)), ...meter.samples()];
+}
+
+function typeOf(name: string): string {
+  if (name.endsWith("_total")) return "counter";
+  return name.endsWith("_seconds") && !name.endsWith("_timestamp_seconds") ? "histogram" : "gauge";
+}

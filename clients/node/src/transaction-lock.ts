@@ -1,0 +1,131 @@
+// A lock inside the user's own PostgreSQL transaction. All languages use the same keys, order and statements, so they
+// exclude each other, and never deadlock.
+
+import { createHash } from "node:crypto";
+import { type DrizzleTransaction, type KyselyTransaction, type PgConnection, type Query, queryOf } from "./drivers.js";
+import { BusyError, failure, invalidName } from "./errors.js";
+import { settingsOf, toSpan } from "./options.js";
+import { LOCK_ANSWER, LOCK_ARGUMENTS, LOCK_TRY, LOCK_WAIT } from "./sql.js";
+import { Stopwatch } from "./stopwatch.js";
+import { refuseWork } from "./work.js";
+
+/** The options of `transactionLock`. */
+export interface TransactionLockOptions {
+  /** How long to wait for busy locks. With 0, the call tries only once, and by default it waits forever. */
+  waitMs?: number | undefined;
+  /** Keeps your locks apart from those of other applications in the same database. The default is `fencepost`. */
+  namespace?: string | undefined;
+  /** Cancels the wait within about two seconds, so that the call rejects with the signal's reason. */
+  signal?: AbortSignal | undefined;
+}
+
+const MAX_NAMES = 1000;
+const MAX_NAME_BYTES = 512;
+/** A longer wait takes several requests, each of which joins the server's queue again. */
+const LONGEST_WAIT_MS = 86_400_000;
+/** A signal cannot cancel a request. This is long enough for the server to find a deadlock. */
+const CANCELLABLE_WAIT_MS = 2000;
+/** What the other languages refuse in a name: a character that nobody sees would make it a different lock. */
+const INVISIBLE = /^\ufeff|[\p{Cc}\p{Surrogate}]|[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060-\u2069]$/u;
+
+const REFUSALS = new Map([
+  [
+    "outside",
+    "no transaction is open, so the lock would end at once; pass the tx of db.transaction(), or a client from " +
+      "pool.connect() after BEGIN, and not the pool or db itself",
+  ],
+  ["standby", "the server is a standby, where a lock excludes no writer; connect to the primary"],
+  [
+    "snapshot",
+    "the transaction's snapshot would hide the writes of the lock's last holder; use the isolation level READ COMMITTED",
+  ],
+]);
+
+/**
+ * Takes one or several locks inside your PostgreSQL transaction, and holds them until it ends. The locks and your writes
+ * end together, so you need no store, lease or fence. Read your data only after the call, and name all the locks that you
+ * need in one call, since two such calls cannot deadlock.
+ *
+ * A transaction lock excludes those of the other languages, but **not a lease of the same name**.
+ *
+ * @example
+ * ```ts
+ * await db.transaction(async (tx) => {
+ *   await transactionLock(tx, "rooms/7", { waitMs: 5000 });
+ *   await book(tx, 7);
+ * });
+ * ```
+ *
+ * @throws BusyError if a lock is still busy after `waitMs`. The call has then taken none, and the transaction can go on.
+ * @throws InvalidRequestError where the lock would protect nothing: outside a transaction, on a standby, and above the
+ * isolation level `READ COMMITTED`.
+ */
+export function transactionLock(
+  transaction: PgConnection | DrizzleTransaction | KyselyTransaction,
+  names: string | Iterable<string>,
+  options?: TransactionLockOptions,
+): Promise<void>;
+export async function transactionLock(
+  transaction: PgConnection | DrizzleTransaction | KyselyTransaction,
+  names: string | Iterable<string>,
+  options: TransactionLockOptions = {},
+  work?: unknown,
+): Promise<void> {
+  refuseWork("transactionLock", "await it, and then do the work in the same transaction", options, work);
+  if (typeof options === "string" || !(Symbol.iterator in Object(names))) {
+    throw failure("invalid", 'name the lock by a string, or several by a list, as in transactionLock(tx, ["a", "b"])');
+  }
+  const settings = settingsOf("transactionLock", options, ["waitMs", "namespace", "signal"]);
+  const { waitMs = Infinity, namespace = "fencepost", signal } = settings;
+  if (waitMs !== Infinity) toSpan(waitMs);
+  const locks = byKey(checked("namespace", namespace), typeof names === "string" ? [names] : names);
+  const query = queryOf(transaction);
+  if (!query)
+    throw failure("invalid", "transactionLock needs a connection of pg, or a transaction of Drizzle or Kysely on pg");
+
+  const began = new Stopwatch();
+  const keys = [...locks.keys()];
+  const longestMs = signal ? CANCELLABLE_WAIT_MS : LONGEST_WAIT_MS;
+  signal?.throwIfAborted();
+  // Only a query without parameters can tell that no transaction is open, so our numbers go into its text.
+  if (keys.length === 1 && (await ask(query, LOCK_TRY.replace("$1", `'${keys[0]}'`))) === "taken") return;
+  for (;;) {
+    const leftMs = Math.ceil(Math.min(Math.max(waitMs - began.elapsedMs, 0), longestMs));
+    await query(`${LOCK_ARGUMENTS.replace("$1", `'${leftMs} ms'`).replace("$2", `'{${keys}}'`)}; ${LOCK_WAIT}`);
+    const answer = await ask(query, LOCK_ANSWER); // apart, since Kysely drops the rows of a script
+    if (answer === "taken") return;
+    signal?.throwIfAborted();
+    if (began.elapsedMs >= waitMs) {
+      const lock = locks.get(answer) ?? "";
+      throw new BusyError("busy", `another transaction holds ${lock}, so this call has taken no lock`, { lock });
+    }
+  }
+}
+
+/** Returns the server's answer, unless that is a refusal. */
+async function ask(query: Query, statement: string): Promise<string> {
+  const answer = String((await query(statement))[0]?.answer || "outside");
+  const refusal = REFUSALS.get(answer);
+  if (refusal) throw failure("invalid", refusal);
+  return answer;
+}
+
+/** The names by their keys, in the order in which all clients take them. */
+function byKey(namespace: string, names: Iterable<string>): Map<string, string> {
+  const list = [...new Set(names)];
+  if (list.length === 0 || list.length > MAX_NAMES) {
+    throw failure("invalid", `the call names ${list.length} locks; pass 1 to ${MAX_NAMES}`);
+  }
+  const keyOf = (name: string) => createHash("sha256").update(`${namespace}\0${name}`).digest().readBigInt64BE();
+  const locks = list.map((name) => ({ name, key: keyOf(checked("lock name", name)) }));
+  locks.sort((one, other) => Number(one.key - other.key));
+  return new Map(locks.map(({ name, key }) => [`${key}`, name]));
+}
+
+function checked(what: string, name: string): string {
+  if (typeof name === "string" && name && Buffer.byteLength(name) <= MAX_NAME_BYTES && !INVISIBLE.test(name))
+    return name;
+  throw invalidName(
+    `the ${what} must be a string of 1 to ${MAX_NAME_BYTES} bytes, without control characters or an invisible end`,
+  );
+}

@@ -1,0 +1,107 @@
+import fencepost.BusyException;
+import fencepost.Fencepost;
+import fencepost.Lease;
+import fencepost.LeaseLostException;
+import fencepost.Options;
+import fencepost.Several;
+import java.lang.management.ManagementFactory;
+import java.lang.management.ThreadMXBean;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.stream.IntStream;
+
+/** How the Java client renews and takes many locks. The arguments are those of {@link ClientChecks}. */
+final class BatchChecks {
+    private static final Options FOREVER = Options.waitForever();
+    private static final Options SHORT_TTL = FOREVER.ttl(Duration.ofSeconds(6));
+
+    private final Fencepost locks;
+
+    private BatchChecks(Fencepost locks) {
+        this.locks = locks;
+    }
+
+    public static void main(String[] args) throws ReflectiveOperationException {
+        Fencepost locks = args.length > 1
+                ? Fencepost.builder(args[1]).token(args[2]).build()
+                : Fencepost.open(System.getenv("FENCEPOST_STORE"));
+        BatchChecks.class.getDeclaredMethod(args[0]).invoke(new BatchChecks(locks));
+    }
+
+    /** The test drops all replies once the lock "stall" is taken. */
+    void stall() throws Exception {
+        CountDownLatch losses = new CountDownLatch(300);
+        lockEach(names("a", 300), SHORT_TTL.onLoss(loss -> losses.countDown()));
+        ThreadMXBean threads = ManagementFactory.getThreadMXBean();
+        int before = threads.getThreadCount();
+        threads.resetPeakThreadCount();
+
+        locks.lock("stall", FOREVER);
+        losses.await();
+        int added = threads.getPeakThreadCount() - before;
+        Check.that(added <= 12, "the stall has needed " + added + " more threads");
+    }
+
+    /** The test drops the reply to the first renewal, for which the client waits 10 s. */
+    void hangingBatch() throws Exception {
+        List<Lease> hung = lockEach(names("hung", 100), FOREVER.ttl(Duration.ofSeconds(36)));
+        Check.eventually(() -> Thread.getAllStackTraces().values().stream()
+                .anyMatch(stack -> List.of(stack).toString().contains("RenewalBatch.send")));
+        try (Lease healthy = locks.lock("healthy", SHORT_TTL)) {
+            Thread.sleep(7000);
+        }
+        hung.forEach(Lease::close);
+    }
+
+    /** Together they are beyond the service's limit of names, and the long ones beyond the client's limit of bytes. */
+    void largeBatches() throws Exception {
+        Options options = FOREVER.ttl(Duration.ofSeconds(12));
+        CompletableFuture<LeaseLostException> loss = new CompletableFuture<>();
+        try (Several first = locks.several(names("a".repeat(500), 1000), options);
+                Several second = locks.several(names("b", 995), options)) {
+            List<Lease> singles = lockEach(names("c", 10), options);
+            locks.lock("broken", options.onLoss(loss::complete));
+            Check.cli("break broken");
+            Check.that(!loss.get().getMessage().contains("in time"), "the renewal has not reported the loss");
+            Thread.sleep(9000);
+            singles.forEach(Lease::close);
+        }
+        Check.equal(Check.cli("--json ls").strip(), "[]");
+    }
+
+    void blockingCallbacks() throws Exception {
+        CountDownLatch called = new CountDownLatch(50);
+        lockEach(names("a", 50), FOREVER.maxHold(Duration.ofSeconds(3)).onLoss(loss -> {
+            called.countDown();
+            new CompletableFuture<>().join();
+        }));
+        Check.eventually(() -> called.getCount() == 0);
+    }
+
+    void several() throws Exception {
+        List<String> names = List.of("a", "b", "c");
+        try (Lease blocker = locks.lock("b", FOREVER)) {
+            Check.equal(Check.fails(BusyException.class, () -> locks.several(names, Options.tryOnce())).lock(), "b");
+        }
+        Options reading = Options.tryOnce().shared();
+        try (Several first = locks.several(names, reading); Several second = locks.several(names, reading)) {
+            Check.fails(BusyException.class, () -> locks.lock("c", Options.tryOnce()));
+        }
+        locks.several(names, Options.tryOnce()).close();
+    }
+
+    private List<Lease> lockEach(List<String> names, Options options) throws InterruptedException {
+        List<Lease> leases = new ArrayList<>();
+        for (String name : names) {
+            leases.add(locks.lock(name, options));
+        }
+        return leases;
+    }
+
+    private static List<String> names(String prefix, int count) {
+        return IntStream.range(0, count).mapToObj(number -> prefix + "-" + number).toList();
+    }
+}

@@ -1,0 +1,191 @@
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonParser;
+import com.google.gson.JsonPrimitive;
+import com.zaxxer.hikari.HikariDataSource;
+import fencepost.BusyException;
+import fencepost.FencedRow;
+import fencepost.FencedWork;
+import fencepost.Fencepost;
+import fencepost.FencepostException;
+import fencepost.Options;
+import fencepost.TransactionLock;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.io.PrintStream;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import javax.sql.DataSource;
+
+/**
+ * Makes the calls of tests/database-cases with plain JDBC, for ../src/database-callers.ts. It reads a case from each
+ * line, and prints the steps that the test must take, each loss, and the ending.
+ */
+class DatabaseCaller {
+    private static final BufferedReader INPUT = new BufferedReader(new InputStreamReader(System.in, UTF_8));
+    private static final PrintStream OUTPUT = new PrintStream(System.out, true, UTF_8);
+    private static final IOException OWN_ERROR = new IOException("the work has failed");
+
+    final HikariDataSource pool = new HikariDataSource();
+    final Fencepost locks;
+
+    interface Body {
+        void run(Connection connection) throws Exception;
+    }
+
+    /** The arguments are the layer, a service, its token, and the database. */
+    DatabaseCaller(String[] args) {
+        locks = Fencepost.builder(args[1]).token(args[2]).build();
+        pool.setJdbcUrl(args[3]);
+        pool.setMaximumPoolSize(1); // so that a leak hangs the next case
+    }
+
+    public static void main(String[] args) throws Exception {
+        new DatabaseCaller(args).serve();
+    }
+
+    void serve() throws Exception {
+        for (String line = INPUT.readLine(); line != null; line = INPUT.readLine()) {
+            JsonObject given = JsonParser.parseString(line).getAsJsonObject();
+            Check.onAnotherThread(() -> OUTPUT.println(given.has("rows") ? runFenced(given) : runLock(given))).get();
+        }
+    }
+
+    String fenced(List<FencedRow> rows, Options options, FencedWork<String, Exception> work) throws Exception {
+        return locks.fenced(pool, rows, options, work);
+    }
+
+    /** Only a DataSource that shares its connection can hand out an open transaction. */
+    void fencedInside(Connection open, List<FencedRow> rows, Options options) throws Exception {
+        Connection unclosed = proxy(Connection.class, (self, method, arguments) ->
+                method.getName().equals("close") ? null : method.invoke(open, arguments));
+        locks.fenced(proxy(DataSource.class, (self, method, arguments) -> unclosed), rows, options, db -> "");
+    }
+
+    void send(Connection connection, String statement) throws SQLException {
+        connection.createStatement().execute(statement);
+    }
+
+    void lock(Connection connection, TransactionLock lock, Options options) throws Exception {
+        lock.take(connection, options);
+    }
+
+    /** Rolls back at the end. */
+    void inTransaction(Body body) throws Exception {
+        try (Connection connection = pool.getConnection()) {
+            connection.setAutoCommit(false);
+            body.run(connection);
+        }
+    }
+
+    private JsonObject runFenced(JsonObject given) {
+        List<FencedRow> rows = new ArrayList<>();
+        given.getAsJsonArray("rows").forEach(row -> rows.add(rowOf(row.getAsJsonObject())));
+        Options options = Options.tryOnce().ttl(Duration.ofMillis(given.get("ttlMs").getAsLong()))
+                .onLoss(loss -> OUTPUT.println("{\"isLost\":true}"));
+        try {
+            if (new JsonPrimitive("open_transaction").equals(given.get("given"))) {
+                inTransaction(open -> {
+                    send(open, "INSERT INTO ledger VALUES (2)");
+                    fencedInside(open, rows, options);
+                });
+            }
+            return ending(fenced(rows, options, connection -> {
+                for (JsonElement step : given.getAsJsonArray("work")) {
+                    take(step.getAsJsonObject(), connection);
+                }
+                return "committed";
+            }));
+        } catch (Exception error) {
+            return ending(error);
+        }
+    }
+
+    private void take(JsonObject step, Connection connection) throws Exception {
+        if (step.has("sql")) {
+            send(connection, step.get("sql").getAsString());
+        } else if (step.has("swallow")) {
+            Check.fails(Exception.class, () -> send(connection, step.get("swallow").getAsString()));
+        } else if (step.has("throw")) {
+            throw OWN_ERROR;
+        } else {
+            OUTPUT.println(step);
+            INPUT.readLine();
+        }
+    }
+
+    private JsonObject runLock(JsonObject given) throws Exception {
+        List<String> names = given.getAsJsonArray("names").asList().stream().map(JsonElement::getAsString).toList();
+        TransactionLock plain = TransactionLock.of(names);
+        TransactionLock lock = given.has("namespace") ? plain.namespace(given.get("namespace").getAsString()) : plain;
+        String begin = given.get("begin").isJsonNull() ? "" : given.get("begin").getAsString();
+
+        JsonObject[] ending = {ending("taken")};
+        Body body = connection -> {
+            if (begin.contains("ISOLATION")) {
+                send(connection, begin.replace("BEGIN", "SET TRANSACTION"));
+            }
+            try {
+                lock(connection, lock, Options.waitAtMost(Duration.ofMillis(given.get("wait_ms").getAsLong())));
+            } catch (FencepostException error) {
+                ending[0] = ending(error);
+            }
+            JsonArray held = new JsonArray();
+            for (ResultSet keys = connection.createStatement().executeQuery(given.get("held").getAsString());
+                    keys.next();) {
+                held.add(keys.getString(1));
+            }
+            ending[0].add("held", held);
+        };
+        if (begin.isEmpty()) {
+            try (Connection connection = pool.getConnection()) {
+                body.run(connection);
+            }
+        } else {
+            inTransaction(body);
+        }
+        return ending[0];
+    }
+
+    private static FencedRow rowOf(JsonObject given) {
+        FencedRow row = FencedRow.of(given.get("lock").getAsString(), given.get("table").getAsString());
+        for (Map.Entry<String, JsonElement> part : given.getAsJsonObject("key").entrySet()) {
+            JsonPrimitive value = part.getValue().getAsJsonPrimitive();
+            row = row.key(part.getKey(), value.isNumber() ? (Object) value.getAsLong() : value.getAsString());
+        }
+        return given.has("missing_ok") ? row.missingOk() : row;
+    }
+
+    private static JsonObject ending(String code) {
+        JsonObject ending = new JsonObject();
+        ending.addProperty("code", code);
+        return ending;
+    }
+
+    private static JsonObject ending(Exception error) {
+        String foreign = error == OWN_ERROR ? "thrown" : isFromDatabase(error) ? "database" : "unexpected";
+        JsonObject ending = ending(error instanceof FencepostException ours ? ours.code() : foreign);
+        ending.addProperty("type", error.getClass().getSimpleName());
+        ending.addProperty("message", error.getMessage());
+        ending.addProperty("lock", error instanceof BusyException busy ? busy.lock() : null);
+        return ending;
+    }
+
+    private static boolean isFromDatabase(Throwable error) {
+        return error != null && (error instanceof SQLException || isFromDatabase(error.getCause()));
+    }
+
+    private static <T> T proxy(Class<T> type, java.lang.reflect.InvocationHandler handler) {
+        return type.cast(Proxy.newProxyInstance(DatabaseCaller.class.getClassLoader(), new Class<?>[] {type}, handler));
+    }
+}

@@ -1,0 +1,67 @@
+// Java's connection to a private service. The assertions are in ../drivers/ConnectionChecks.java.
+
+import { once } from "node:events";
+import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
+import { createServer, type Socket } from "node:net";
+import { describe, it, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { run, Servers } from "./servers.js";
+
+describe("Java's connection to a private service", { concurrency: 3, timeout: 180_000 }, () => {
+  it("java: o2: replies can come in any order, twice, byte by byte or cut short", async (test) => {
+    const replies: string[] = [];
+    await check(test, "oddReplies", {
+      async mock(socket, requests) {
+        for (const [, id, name = ""] of requests.matchAll(/(\d+) GET \S+name=(\S+)/g)) {
+          const body = JSON.stringify({ leader: { term_str: "1", word: decodeURIComponent(name) } });
+          const reply = `${id} 200 ${Buffer.byteLength(body)}\n${body}`;
+          if (name === "cut") socket.end(reply.slice(0, -1));
+          else replies.unshift(replies.length === 1 ? reply + reply : reply);
+        }
+        for (const byte of Buffer.from(replies.length === 3 ? replies.splice(0).join("") : "")) {
+          socket.write(Uint8Array.of(byte));
+          await sleep(1);
+        }
+      },
+    });
+  });
+
+  it("java: a program that speaks only HTTP ends even a wait without a limit", (test) =>
+    check(test, "outdated", { mock: (socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n") }));
+
+  it("java: many threads get their own replies, also to requests that fill the socket", (test) => check(test, "crowd"));
+
+  it("java: a client outlasts the removal of the socket", (test) => check(test, "removedSocket"));
+
+  const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
+  it("java: virtual threads get their own replies, and a busy carrier costs no lease (r1)", { skip }, async (test) => {
+    const flags = ["-Dvirtual=true", "-Djdk.virtualThreadScheduler.parallelism=1"];
+    for (const name of ["crowd", "busyCarrier"]) await check(test, name, { java: `${process.env.NEW_JAVA}`, flags });
+  });
+});
+
+interface Setting {
+  /** Gets the requests in place of the program. */
+  mock?: (socket: Socket, requests: string) => unknown;
+  java?: string;
+  flags?: string[];
+}
+
+async function check(test: TestContext, name: string, { mock, java = "java", flags = [] }: Setting = {}) {
+  const servers = new Servers(test);
+  const { folder } = servers;
+  if (mock) {
+    const server = createServer((socket) => socket.on("error", () => {}).on("data", (data) => mock(socket, `${data}`)));
+    await once(server.listen(`${folder}/socket`).unref(), "listening");
+    const program = `#!/bin/sh\necho unix:${folder}/socket\nwhile read -r _; do :; done\n`;
+    writeFileSync(`${folder}/fencepost`, program, { mode: 0o700 });
+  } else {
+    symlinkSync(`${process.env.FENCEPOST}`, `${folder}/fencepost`);
+  }
+  const TMPDIR = `${folder}/tmp`;
+  mkdirSync(TMPDIR);
+  const FENCEPOST_STORE = (await servers.redis()).url;
+  const env = { ...process.env, FENCEPOST_STORE, TMPDIR, PATH: `${folder}:${process.env.PATH}` };
+  const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, "ConnectionChecks", name];
+  await run(java, args, { env, timeout: 150_000, killSignal: "SIGKILL" });
+}

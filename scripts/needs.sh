@@ -39,10 +39,10 @@ run_stages() {
     [ ${#failed[@]} = 0 ] || fail "${#failed[@]} of $(($# - 1)) stages have failed. To repeat only those: $1 ${failed[*]}"
 }
 
-# need_rust [VERSION]: that version or later; by default the one in Cargo.toml.
+# The version in Cargo.toml, or a later one.
 need_rust() {
     local wanted present
-    wanted=${1:-$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)}
+    wanted=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
     hash cargo rustc 2>/dev/null || fail "Rust is missing: install version $wanted or later as https://rustup.rs says"
     present=$(rustc --version | cut -d' ' -f2)
     [ "$(printf '%s\n' "$wanted" "$present" | sort -V | head -1)" = "$wanted" ] ||
@@ -86,9 +86,9 @@ is_published() {
 }
 
 # invalidate_our_crates TARGET_FOLDER: makes cargo build them again. It compares only the times of our files, so it could accept
-# the result of another checkout.
+# the result of another checkout. Its records are in `build`, or in `.fingerprint` with the Rust of cross.sh.
 invalidate_our_crates() {
-    [ ! -d "$1" ] || find "$1" -regex '.*/\.fingerprint/\(fencepost\|tickets\)-[^/]*' -prune -exec rm -r {} +
+    [ ! -d "$1" ] || find "$1" -regex '.*/\(build\|\.fingerprint\)/\(fencepost\|tickets\)[^/]*' -prune -exec rm -r {} +
 }
 
 # limit_code_size PROGRAM KILOBYTES: fails if the program has more machine code. Build time follows that size, and the size

@@ -248,6 +248,7 @@ pub mod stores;
 pub mod watch;
 
 pub use fencepost_core::{
+    claim::Attempt::{self, Acquired, Busy},
     error::{Error, ErrorKind},
     fence::Fence,
     limits::{Ttl, Wait},
@@ -265,7 +266,6 @@ pub use crate::skipping_clock::SkippingClock;
 pub use crate::{
     lease::{Lease, LeaseWatcher},
     locks::{Locks, LocksBuilder},
-    request::Attempt::{self, Acquired, Busy},
 };
 
 /// Ways to do without a lock, such as atomic updates and rate limits, and resources that check fences.

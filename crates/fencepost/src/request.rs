@@ -13,7 +13,7 @@ use fencepost_core::{
     purpose::Purpose,
 };
 
-pub use fencepost_core::claim::Attempt;
+pub(crate) use fencepost_core::claim::Attempt;
 
 pub(crate) use self::acquire::{FIRST_ANSWER_WITHIN, acquire_lease};
 use crate::{

@@ -1,4 +1,4 @@
-//! Protecting your own SQL tables with `sqlx` 0.8 or 0.9. Enable the feature `sqlx-postgres` or `sqlx-mysql`.
+//! Protecting your own SQL tables with `sqlx` 0.9. Enable the feature `sqlx-postgres` or `sqlx-mysql`.
 //!
 //! If all of your work is one PostgreSQL transaction, use `transaction_lock`, which needs no store, lease or extra
 //! table. Use a fenced transaction on MySQL, or if other writers hold leases. It needs a store with fences, and tables

@@ -56,8 +56,8 @@ impl Wanted {
     }
 
     pub(crate) fn refusal(&self) -> Option<String> {
-        if let Some(pair) = self.names.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Some(format!("the command line names the lock {:?} twice", pair[0]));
+        if let Some([name, _]) = self.names.array_windows().find(|[one, next]| one == next) {
+            return Some(format!("the command line names the lock {name:?} twice"));
         }
         if self.names.len() > MAX_LOCKS {
             return Some(format!("the command line names {} locks; the limit is {MAX_LOCKS}", self.names.len()));
@@ -214,8 +214,8 @@ impl LeaseFlags {
     pub(crate) fn refusal(&self) -> Option<String> {
         let mut keys: Vec<_> = self.labels.iter().map(|(key, _)| key).collect();
         keys.sort_unstable();
-        if let Some(pair) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Some(format!("the command line gives the label {:?} twice", pair[0]));
+        if let Some([key, _]) = keys.array_windows().find(|[one, next]| one == next) {
+            return Some(format!("the command line gives the label {key:?} twice"));
         }
         let size: usize = self.labels.iter().map(|(key, value)| key.len() + value.len()).sum();
         (size > LABELS).then(|| format!("the labels have {size} bytes; the limit is {LABELS}"))

@@ -70,11 +70,11 @@ pub(crate) async fn release_dead(client: &Client, claim: &Claim, busy: &Contenti
 
 /// Like [`release_dead`], each time that a process ahead of the waiting claim ends.
 pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, busy: Contention) -> Infallible {
-    if !client.store.capabilities().expires || Process::this().is_none() {
-        return pending().await;
+    if client.store.capabilities().expires && Process::this().is_some() {
+        clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
+        tokio::join!(watch_queue(client, claim, &busy), watch_holder(client, claim, &busy));
     }
-    clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
-    tokio::join!(watch_queue(client, claim, &busy), watch_holder(client, claim, &busy)).0
+    pending().await
 }
 
 /// Releases the holder that a waiter found when it came, if that one ends. The first in the queue does so by
@@ -100,7 +100,7 @@ async fn watch_holder(client: &Client, claim: &Claim, busy: &Contention) {
 
 /// Watches the processes ahead of a waiter. Each time that one of them ends, this lists the lock, releases its dead
 /// holders, and learns from the listing which processes to watch next.
-async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infallible {
+async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) {
     let lock = busy.lock.as_ref().unwrap_or(claim.name());
     let mut place = busy.ahead.unwrap_or_default();
     // The store's answer names only one holder, so any other holders and waiters are unknown until the first listing.
@@ -124,7 +124,7 @@ async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) -> Infal
             biased;
             Some(_) = OptionFuture::from((!ends.is_empty()).then(|| select_all(ends))) => {}
             Some(()) = OptionFuture::from(listing_due) => {}
-            else => return pending().await,
+            else => pending().await,
         }
 
         clock::sleep(&*client.clock, SECOND_AFTER * saturated(place.saturating_mul(place))).await;

@@ -42,15 +42,15 @@ impl Groups {
 /// The metrics with one set of labels.
 #[derive(Debug)]
 pub(super) struct Series {
-    labels_0_24: Vec<metrics::Label>,
-    labels_0_25: Arc<[metrics_0_25::Label]>,
+    labels_0_24: Vec<metrics_0_24::Label>,
+    labels_0_25: Arc<[metrics::Label]>,
 }
 
 impl Series {
     pub(super) fn of_store(store: &'static str) -> Self {
         Self {
-            labels_0_24: vec![metrics::Label::new("store", store)],
-            labels_0_25: [metrics_0_25::Label::new("store", store)].into(),
+            labels_0_24: vec![metrics_0_24::Label::new("store", store)],
+            labels_0_25: [metrics::Label::new("store", store)].into(),
         }
     }
 
@@ -62,39 +62,44 @@ impl Series {
     pub(super) fn with(&self, key: &'static str, value: &str) -> Self {
         let value = Arc::<str>::from(masked(value));
         Self {
-            labels_0_24: self.labels_0_24.iter().cloned().chain([metrics::Label::new(key, value.clone())]).collect(),
-            labels_0_25: self.labels_0_25.iter().cloned().chain([metrics_0_25::Label::new(key, value)]).collect(),
+            labels_0_24: self
+                .labels_0_24
+                .iter()
+                .cloned()
+                .chain([metrics_0_24::Label::new(key, value.clone())])
+                .collect(),
+            labels_0_25: self.labels_0_25.iter().cloned().chain([metrics::Label::new(key, value)]).collect(),
         }
     }
 
     /// Raises a counter by one.
     pub(super) fn increment(&self, name: &'static str) {
-        metrics::counter!(name, self.labels_0_24.clone()).increment(1);
-        metrics_0_25::counter!(name, self.labels_0_25.clone()).increment(1);
+        metrics_0_24::counter!(name, self.labels_0_24.clone()).increment(1);
+        metrics::counter!(name, self.labels_0_25.clone()).increment(1);
     }
 
     /// Adds a duration to a histogram.
     pub(super) fn record(&self, name: &'static str, duration: Duration) {
-        metrics::histogram!(name, self.labels_0_24.clone()).record(duration);
-        metrics_0_25::histogram!(name, self.labels_0_25.clone()).record(duration);
+        metrics_0_24::histogram!(name, self.labels_0_24.clone()).record(duration);
+        metrics::histogram!(name, self.labels_0_25.clone()).record(duration);
     }
 
     /// Makes a gauge appear, at zero if it is new.
     pub(super) fn register_gauge(&self, name: &'static str) {
-        metrics::gauge!(name, self.labels_0_24.clone()).increment(0);
-        metrics_0_25::gauge!(name, self.labels_0_25.clone()).increment(0);
+        metrics_0_24::gauge!(name, self.labels_0_24.clone()).increment(0);
+        metrics::gauge!(name, self.labels_0_25.clone()).increment(0);
     }
 
     /// Sets a gauge.
     pub(super) fn set(&self, name: &'static str, value: f64) {
-        metrics::gauge!(name, self.labels_0_24.clone()).set(value);
-        metrics_0_25::gauge!(name, self.labels_0_25.clone()).set(value);
+        metrics_0_24::gauge!(name, self.labels_0_24.clone()).set(value);
+        metrics::gauge!(name, self.labels_0_25.clone()).set(value);
     }
 
     /// Raises a gauge by one, until the result is dropped.
     pub(super) fn count_in(&self, name: &'static str) -> Counted {
-        let gauge_0_24 = metrics::gauge!(name, self.labels_0_24.clone());
-        let gauge_0_25 = metrics_0_25::gauge!(name, self.labels_0_25.clone());
+        let gauge_0_24 = metrics_0_24::gauge!(name, self.labels_0_24.clone());
+        let gauge_0_25 = metrics::gauge!(name, self.labels_0_25.clone());
         gauge_0_24.increment(1);
         gauge_0_25.increment(1);
         Counted { gauge_0_24, gauge_0_25 }
@@ -104,8 +109,8 @@ impl Series {
 /// One unit of a gauge.
 #[derive(Debug)]
 pub(super) struct Counted {
-    gauge_0_24: metrics::Gauge,
-    gauge_0_25: metrics_0_25::Gauge,
+    gauge_0_24: metrics_0_24::Gauge,
+    gauge_0_25: metrics::Gauge,
 }
 
 impl Drop for Counted {

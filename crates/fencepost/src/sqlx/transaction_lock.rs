@@ -84,9 +84,6 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// # Cancel safety
 /// This call is cancel safe. The connection stays busy until its [turn in the queue](#fairness) has ended, and the
 /// transaction may then have some of the locks. So limit the call with `wait` rather than by dropping it.
-///
-/// Your own `pool.begin()` is not cancel safe in `sqlx` 0.8: a drop can return the connection to the pool with its
-/// transaction open. Use 0.9.1 or later, or run the transaction in `tokio::spawn`.
 pub async fn transaction_lock(
     db: &mut PgConnection,
     names: impl IntoIterator<Item = impl AsRef<str>>,

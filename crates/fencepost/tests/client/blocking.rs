@@ -1,6 +1,5 @@
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Attempt, ErrorKind, LeaseWatcher, LockName,
     blocking::Locks,

@@ -1,8 +1,7 @@
 //! Locks whose fences come from another store: the draw is a second step, and the lease is looked at after it.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Acquired, ErrorKind, LockName, Locks, clock::ManualClock, fence::FencedBy};
 
 use crate::{

@@ -1,8 +1,7 @@
 //! The caller's labels beside those that primitives set.
 
-use std::convert::Infallible;
+use std::{assert_matches, convert::Infallible};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Locks,
     once::{Ran, Refusal},

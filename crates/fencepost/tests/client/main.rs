@@ -71,10 +71,10 @@ fn held(attempt: Attempt<Lease<Correctness>>) -> Lease<Correctness> {
     lease
 }
 
-/// Beside the folder that tests lie in; cargo builds the examples along with a package's tests.
+/// Cargo builds the examples along with a package's tests, which are in `build/PACKAGE/HASH/out` beside them.
 fn example(name: &str) -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let example = tests.ancestors().nth(2).unwrap().join("examples").join(name);
+    let example = tests.ancestors().nth(5).unwrap().join("examples").join(name);
     assert!(example.exists(), "built by `cargo test -p fencepost` or `cargo build -p fencepost --example {name}`");
     example
 }

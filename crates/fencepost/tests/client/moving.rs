@@ -1,8 +1,7 @@
 //! Clients that move from one store to another, in four steps.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{assert_matches, net::SocketAddr, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Busy, Correctness, Error, ErrorKind, LockName, Locks, Ttl,
     capabilities::Capabilities,

@@ -1,4 +1,5 @@
 use std::{
+    assert_matches,
     collections::HashMap,
     sync::{
         Arc, Mutex,
@@ -7,7 +8,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{
     Attempt, Correctness, LockName, Locks, Ttl,
     claim::{Claim, Claimed, Holding, Patience, Release},
@@ -17,7 +17,7 @@ use fencepost::{
     observe::Observed,
     store::Store,
 };
-use metrics_0_25::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
+use metrics_0_24::{Counter, Gauge, Histogram, Key, KeyName, Metadata, SharedString, Unit};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 
 use crate::{
@@ -200,13 +200,13 @@ fn waits_behind_a_hung_holder_show_in_their_group_and_candidates_do_not() {
 }
 
 #[test]
-fn a_recorder_of_metrics_0_25_gets_the_series_too() {
-    let recorder = NewerRecorder::default();
+fn a_recorder_of_metrics_0_24_gets_the_series_too() {
+    let recorder = OlderRecorder::default();
     let work = async {
-        let locks = Locks::builder("memory:newer").metric_groups(["a"]).open().await.unwrap();
+        let locks = Locks::builder("memory:older").metric_groups(["a"]).open().await.unwrap();
         one_of_each(locks.fenced().unwrap()).await;
     };
-    shows_one_of_each(&metrics_0_25::with_local_recorder(&recorder, || counted(work)));
+    shows_one_of_each(&metrics_0_24::with_local_recorder(&recorder, || counted(work)));
 
     let series = recorder.0.lock().unwrap();
     let value = |name: &str| series.get(name).map(|value| value.load(Relaxed));
@@ -218,7 +218,7 @@ fn a_recorder_of_metrics_0_25_gets_the_series_too() {
 
 #[test]
 fn gauges_say_whether_this_process_leads_and_when_it_has_won() {
-    let recorder = NewerRecorder::default();
+    let recorder = OlderRecorder::default();
     let gauge = |name: &str| {
         let value = recorder.0.lock().unwrap().get(&format!("fencepost_election_{name}")).cloned();
         value.map(|value| f64::from_bits(value.load(Relaxed)))
@@ -251,21 +251,21 @@ fn gauges_say_whether_this_process_leads_and_when_it_has_won() {
         assert_eq!(gauge("leading"), Some(0.0));
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    metrics_0_25::with_local_recorder(&recorder, || runtime.block_on(work));
+    metrics_0_24::with_local_recorder(&recorder, || runtime.block_on(work));
 }
 
 /// Keeps each series under its name and its labels, without the first label: the store or the election.
 #[derive(Default)]
-struct NewerRecorder(Mutex<HashMap<String, Arc<AtomicU64>>>);
+struct OlderRecorder(Mutex<HashMap<String, Arc<AtomicU64>>>);
 
-impl NewerRecorder {
+impl OlderRecorder {
     fn register(&self, key: &Key) -> Arc<AtomicU64> {
         let name = key.labels().skip(1).fold(key.name().to_owned(), |name, label| name + " " + label.value());
         self.0.lock().unwrap().entry(name).or_default().clone()
     }
 }
 
-impl metrics_0_25::Recorder for NewerRecorder {
+impl metrics_0_24::Recorder for OlderRecorder {
     fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
     fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}

@@ -4,6 +4,7 @@ mod results;
 mod spawned;
 
 use std::{
+    assert_matches,
     convert::Infallible,
     sync::{
         Arc,
@@ -12,7 +13,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{
     Error, ErrorKind, Locks,
     clock::{BootClock, Clock, ManualClock},

@@ -1,6 +1,7 @@
 //! Stores that are unreachable, or whose reply is lost.
 
 use std::{
+    assert_matches,
     future::pending,
     sync::{
         Arc, OnceLock,
@@ -9,7 +10,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Attempt, Correctness, Error, ErrorKind, Lease, LockName, Locks, Wait,
     cell::{Edit, Update},

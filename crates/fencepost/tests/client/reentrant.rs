@@ -1,4 +1,5 @@
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost::{Acquired, Busy, ErrorKind, LockName, Wait, claim::LossReason, clock::BootClock};
 
 use crate::{

@@ -11,6 +11,7 @@ mod stops;
 mod timer;
 
 use std::{
+    assert_matches,
     future::{pending, ready},
     sync::{
         Arc,
@@ -19,7 +20,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Correctness, ErrorKind, Lease, LockName, Locks, Wait,
     clock::{ManualClock, wall_unix_ms},

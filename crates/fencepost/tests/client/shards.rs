@@ -1,8 +1,7 @@
 //! Shards whose leases end while they still belong to the member.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{assert_matches, collections::BTreeMap, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Correctness, Lease, Locks,
     clock::ManualClock,
@@ -43,7 +42,10 @@ impl Alone {
     }
 
     async fn gain(&self, shards: &mut Shards<'_, Correctness>) -> Lease<Correctness> {
-        assert_matches!(self.event(shards).await, Some(ShardEvent::Gained { shard: 0, lease }) => lease)
+        match self.event(shards).await {
+            Some(ShardEvent::Gained { shard: 0, lease }) => lease,
+            other => panic!("the shard is free, yet the event was {other:?}"),
+        }
     }
 
     async fn lose(&self, lease: &Lease<Correctness>) {

@@ -2,9 +2,8 @@
 //!
 //! Never change a value here to make a test pass, because users have it in their stores. If you add a field, add a value.
 
-use std::{convert::Infallible, fs, time::Duration};
+use std::{assert_matches, convert::Infallible, fs, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Correctness, Fence, LockName, Locks, Wait,
     barrier::Passage,

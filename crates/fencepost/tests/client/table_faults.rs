@@ -1,13 +1,13 @@
 //! `fencepost::sqlx::fenced` with a frozen holder, callers that give up, and a server that ends the session.
 
 use std::{
+    assert_matches,
     future::{pending, poll_fn},
     sync::atomic::{AtomicBool, Ordering::Relaxed},
     task::Poll,
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{
     sqlx::{Error, Row, fenced},
     stores::{mysql, postgres},

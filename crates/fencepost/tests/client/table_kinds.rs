@@ -1,6 +1,7 @@
 //! `fencepost::sqlx::fenced` with the user's own triggers, views, column grants and commits.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost::{
     sqlx::{Error, Row, fenced},
     stores::{mysql, postgres},

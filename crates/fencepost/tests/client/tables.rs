@@ -1,8 +1,7 @@
 //! Fenced transactions: `fencepost::sqlx` on each database, and the manual's recipe for other drivers.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Locks,
     clock::ManualClock,
@@ -23,7 +22,7 @@ const TABLES: &str = "CREATE TABLE accounts (id INT PRIMARY KEY, balance BIGINT)
     CREATE TABLE refunds (id BIGINT, total BIGINT); CREATE TABLE plain (id INT, fence BIGINT); INSERT INTO plain VALUES (1, 0)";
 const REFUND: &str = "INSERT INTO refunds VALUES (1, 100)";
 
-/// Makes a computed statement static, which is the only form that both sqlx 0.8 and 0.9 accept.
+/// Makes a computed statement static, so that sqlx accepts it.
 pub(crate) fn static_sql(statement: String) -> &'static str {
     statement.leak()
 }

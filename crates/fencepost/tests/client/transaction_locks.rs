@@ -1,8 +1,7 @@
 //! `fencepost::sqlx::transaction_lock`.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     LockName, Namespace, Wait,
     patterns::choosing::TREE,

@@ -1,6 +1,7 @@
 //! The same on a real Redis Cluster: related keys share a slot, and the client refuses other keys before it sends them.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_patterns::{
     atomic::{
         Refusal,

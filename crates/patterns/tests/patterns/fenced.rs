@@ -1,8 +1,7 @@
 //! Resources that check fences: step by step, and with eight processes that are killed or lose their lock.
 
-use std::{any::Any, collections::BTreeSet, io::Write as _, path::PathBuf, sync::Arc, time::Duration};
+use std::{any::Any, assert_matches, collections::BTreeSet, io::Write as _, path::PathBuf, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Acquired, Attempt, Correctness, ErrorKind, Fence, LockName, Locks, fence::FencedBy};
 use fencepost_patterns::fenced::{
     DirectoryObjects, FencedDirectory, FencedFile, FencedKeys, FencedObject, Object, Objects, Put, Refused, Tag,

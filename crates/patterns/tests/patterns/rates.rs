@@ -1,8 +1,7 @@
 //! Rates: eight processes share one limit, and no window's edge allows a second burst.
 
-use std::{path::PathBuf, time::Duration};
+use std::{assert_matches, path::PathBuf, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::clock::{BootClock, Clock};
 use fencepost_patterns::rate::{self, Decision, Rate};
 use fencepost_servers::{ClientLog, RedisServer, Reply};

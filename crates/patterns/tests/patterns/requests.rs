@@ -1,8 +1,7 @@
 //! Keys whose effect and result commit together: exactly once, whatever dies.
 
-use std::{path::PathBuf, time::Duration};
+use std::{assert_matches, path::PathBuf, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::cell::MAX_CELL_BYTES;
 use fencepost_patterns::requests::{Begun, Requests, TooLong};
 use serde::{Deserialize, Serialize};

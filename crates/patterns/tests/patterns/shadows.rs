@@ -1,13 +1,13 @@
 //! Keys that are built beside and swapped in: what readers see while builders publish, give up and are killed.
 
 use std::{
+    assert_matches,
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost_patterns::atomic::redis::{SHADOW_LASTS, Shadow};
 use fencepost_servers::{ClientLog, RedisServer, Reply, WallClock};
 use redis::aio::MultiplexedConnection;

@@ -1,8 +1,7 @@
 //! One way to update a value: the same steps run on every store.
 
-use std::{collections::BTreeSet, fmt::Debug, path::PathBuf};
+use std::{assert_matches, collections::BTreeSet, fmt::Debug, path::PathBuf};
 
-use assert_matches::assert_matches;
 use fencepost::Locks;
 use fencepost_patterns::{
     atomic::{

@@ -84,9 +84,8 @@ impl<'a> Report<'a> {
     /// Whether Prometheus can scrape this process.
     pub(super) fn has_metrics(&self) -> bool {
         #[cfg(feature = "serve")]
-        if self.page.is_some() {
-            return true;
-        }
+        return self.page.is_some();
+        #[cfg(not(feature = "serve"))]
         false
     }
 

@@ -1,12 +1,11 @@
 //! Passwords that change while clients run, and the files that contain them.
 
 use std::{
-    fs,
+    assert_matches, fs,
     process::Command,
     sync::{Arc, Mutex},
 };
 
-use assert_matches::assert_matches;
 use fencepost::{Acquired, ErrorKind, Locks, Secret};
 use fencepost_servers::{DenoKvServer, EtcdCluster, MysqlServer, RedisServer};
 use tempfile::NamedTempFile;

@@ -4,7 +4,7 @@ use std::fs;
 
 use rustix::process::{Signal, kill_process};
 
-use crate::world::{LONG, Running, World, ends_within, is_alive};
+use crate::world::{LONG, Running, World, ends_within};
 
 /// Starts `call`, whose command leaves work behind that lasts until the file `gate` exists, and then runs `last`.
 fn with_upload(world: &World, call: &str, last: &str) -> Running {
@@ -72,7 +72,7 @@ fn a_detached_daemon_is_named_and_ended_and_fails_nothing() {
     let call = ["-q", "once", "--grace=0s", "a", "--", "sh", "-c", script];
     let first = world.finish(&call).with_code(0);
     assert!(first.stderr.contains("ended 1 process that the command left behind: s"), "{}", first.stderr);
-    assert!(!is_alive(rustix::process::Pid::from_raw(first.stdout.trim().parse().unwrap()).unwrap()));
+    assert!(!crate::world::is_alive(rustix::process::Pid::from_raw(first.stdout.trim().parse().unwrap()).unwrap()));
     assert_eq!(world.finish(&call).stdout, first.stdout);
 }
 

@@ -1,8 +1,7 @@
 //! Work that has returned is never repeated because of its result.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Correctness, Error, ErrorKind, Locks, blocking,
     clock::{Clock, ManualClock},

@@ -1,8 +1,7 @@
 //! Work that outlives its caller.
 
-use std::{env, future::pending, process::Command, time::Duration};
+use std::{assert_matches, env, future::pending, process::Command, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Correctness, Error, ErrorKind, Locks, Wait,
     clock::ManualClock,

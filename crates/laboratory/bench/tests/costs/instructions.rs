@@ -5,9 +5,8 @@
 
 mod redis;
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Efficiency, LockName, Locks, Ttl,
     claim::{Claim, Claimant, Claimed, Holding, Mode, Patience, Release, Want},

@@ -16,6 +16,7 @@ mod server;
 mod valgrind;
 
 use std::{
+    assert_matches,
     net::SocketAddr,
     ops::RangeInclusive,
     sync::{
@@ -26,7 +27,6 @@ use std::{
 };
 
 use allocation_counter::measure;
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Efficiency, LockName, Locks, Ttl,
     claim::{Claim, Claimant, Claimed, Holding, Patience},

@@ -82,7 +82,7 @@ impl Counts {
         let mut index = position + 1;
         while let Some(count) = self.tree.get_mut(index) {
             *count += 1;
-            index += index & index.wrapping_neg();
+            index += 1 << index.trailing_zeros();
         }
     }
 

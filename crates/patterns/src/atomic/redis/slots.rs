@@ -6,7 +6,7 @@ use super::super::{Outcome, Refusal};
 
 /// Refuses keys in different slots.
 pub(super) fn together(keys: &[impl AsRef<str>]) -> Outcome<()> {
-    let mut pairs = keys.windows(2).map(|pair| [pair[0].as_ref(), pair[1].as_ref()]);
+    let mut pairs = keys.array_windows().map(|[one, next]| [one.as_ref(), next.as_ref()]);
     match pairs.find(|[one, other]| slot(one) != slot(other)) {
         Some(pair) => Err(Refusal::OtherSlot { keys: pair.map(str::to_owned) }),
         None => Ok(()),

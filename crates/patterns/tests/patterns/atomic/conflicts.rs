@@ -1,6 +1,7 @@
 //! Updates in Redis while another client writes the same keys.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_patterns::{
     atomic::{
         Refusal,

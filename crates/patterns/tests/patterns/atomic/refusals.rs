@@ -1,6 +1,7 @@
 //! Changes of amounts that Redis or PostgreSQL refuses or cuts short. None leaves a part behind.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_patterns::{
     atomic::{
         Refusal, postgres,

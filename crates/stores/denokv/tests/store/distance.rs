@@ -1,8 +1,7 @@
 //! A client whose requests take long.
 
-use std::{pin::pin, sync::Arc};
+use std::{assert_matches, pin::pin, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Mode, Patience},
     clock::ManualClock,

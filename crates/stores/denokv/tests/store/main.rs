@@ -10,12 +10,11 @@ mod recipe;
 mod steps;
 mod values;
 
-use fencepost_core::clock::Clock;
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Patience, Release},
+    clock::Clock,
     diagnosis::Severity,
     error::{Error, ErrorKind},
     store::Store,

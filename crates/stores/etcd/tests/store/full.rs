@@ -1,6 +1,7 @@
 //! A full database takes no new writes, but held locks can be renewed and released.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected, MAX_CELL_BYTES},
     claim::{Patience, Release, Renewal},

@@ -1,8 +1,7 @@
 //! Writes of the user's own, on condition that the lock is held.
 
-use std::{io::Write, process::Stdio};
+use std::{assert_matches, io::Write, process::Stdio};
 
-use assert_matches::assert_matches;
 use fencepost_core::{claim::Forced, store::Store};
 use fencepost_etcd::EtcdGuard;
 use fencepost_servers::EtcdCluster;

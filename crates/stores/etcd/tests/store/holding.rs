@@ -1,6 +1,7 @@
 //! Sessions: many locks share one, all lose it at once, and the client opens a new one.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{LossReason, Release, Renewal},
     clock::{BootClock, Clock, sleep},

@@ -1,7 +1,8 @@
 //! Readers, permits and several locks at once: their keys, their costs, and which waiters wake. The rules that hold for
 //! them on every store are in the conformance suite.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, Mode, Patience},
     error::ErrorKind,

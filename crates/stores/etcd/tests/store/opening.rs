@@ -1,8 +1,7 @@
 //! Failures when the store opens. Each ends in bounded time, with a clear message.
 
-use std::net::TcpListener;
+use std::{assert_matches, net::TcpListener};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Expected},
     error::{Applied, Error, ErrorKind},

@@ -1,6 +1,7 @@
 //! The order of waiters, foreign keys, and what a waiter finds when it wakes.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, Mode, Patience},
     error::ErrorKind,

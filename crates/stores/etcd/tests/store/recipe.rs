@@ -1,11 +1,11 @@
 //! Locks shared with the real `etcdctl lock`.
 
 use std::{
+    assert_matches,
     io::{BufRead, BufReader},
     process::Stdio,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::claim::{Claimed, Patience};
 use fencepost_servers::{ClientLog, EtcdCluster, KilledOnDrop};
 use rustix::process::{Pid, Signal, kill_process};

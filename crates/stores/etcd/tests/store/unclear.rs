@@ -1,6 +1,7 @@
 //! C2: etcd may have applied a request that got no reply, so the error never says "not applied".
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, Mode, Patience},
     error::Applied,

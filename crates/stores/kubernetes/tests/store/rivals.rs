@@ -1,8 +1,7 @@
 //! Leases that Fencepost shares with client-go.
 
-use std::process::Stdio;
+use std::{assert_matches, process::Stdio};
 
-use assert_matches::assert_matches;
 use fencepost_core::claim::{LossReason, Renewal};
 use fencepost_servers::KilledOnDrop;
 use tokio::time::sleep;

@@ -1,6 +1,7 @@
 //! Watches, and waiters while the API server is in trouble.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost::{Acquired, Locks};
 use fencepost_core::{
     engine::{Backend, Event, Key},

@@ -1,6 +1,7 @@
 //! Processes that are killed at arbitrary points.
 
 use std::{
+    assert_matches,
     collections::HashSet,
     fs::{self, File},
     io::Write,
@@ -8,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimed, Holding, Mode, Patience, Want},
     clock::{self, BootClock, Clock},
@@ -75,7 +75,7 @@ async fn f1_fences_rise_over_kills_at_any_point() {
 async fn take_again_and_again(name: &str, directory: &Path) {
     let store = open(directory).unwrap();
     let mut log = File::options().append(true).create(true).open(directory.join(format!("{name}.log"))).unwrap();
-    for round in 0.. {
+    for round in 0..u64::MAX {
         let claim = claim(name);
         let grant = match store.claim(&claim, Patience::Queue).await.unwrap() {
             Claimed::Granted(grant) => grant,

@@ -1,8 +1,7 @@
 //! A client that only looks changes nothing, and needs no permission to.
 
-use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
+use std::{assert_matches, collections::BTreeMap, fs, os::unix::fs::MetadataExt, path::Path, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claim, Claimed, Holding, Mode, Patience, Want},

@@ -17,7 +17,7 @@ mod users;
 mod waiting;
 
 use std::{
-    fs,
+    assert_matches, fs,
     os::unix::fs::{FileExt, PermissionsExt},
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -25,7 +25,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Grant, Holding, LossReason, Patience, Release},
     clock::{self, BootClock},

@@ -1,8 +1,7 @@
 //! Readers and permits: their seats, and who is notified when a seat ends.
 
-use std::fs;
+use std::{assert_matches, fs};
 
-use assert_matches::assert_matches;
 use fencepost_core::claim::{Mode, Renewal, Want};
 
 use super::*;

@@ -1,7 +1,7 @@
 //! A directory that users who do not trust each other share.
 
 use std::{
-    fs,
+    assert_matches, fs,
     os::unix::fs::PermissionsExt,
     path::{Path, PathBuf},
     process::Command,
@@ -9,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claim, Claimed, Forced, Holding, Mode, Patience, Want},

@@ -1,8 +1,7 @@
 //! Waits whose event never comes, and waits that must not block other tasks.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{assert_matches, fs, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Patience},
     clock::{self, BootClock, Clock},

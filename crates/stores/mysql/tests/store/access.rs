@@ -1,6 +1,7 @@
 //! TLS, logins and permissions.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     error::ErrorKind,

@@ -1,8 +1,7 @@
 //! A client whose statements take long. It has one connection, which carries one statement at a time.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Mode, Renewal},
     error::Applied,

@@ -1,6 +1,7 @@
 //! A row with so many holders that a client reads and writes only parts of it.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claim, Claimant, Claimed, LossReason, Mode, Patience, Release, Renewal},

@@ -1,6 +1,7 @@
 //! Prepared statements must mean the same as their text.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     store::Store,

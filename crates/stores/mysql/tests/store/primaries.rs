@@ -1,6 +1,7 @@
 //! Finding the server that takes writes, and commits that wait for a replica.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::Patience,

@@ -1,8 +1,7 @@
 //! Proxies that change the meaning of replies, mix them up, or answer by themselves.
 
-use std::{io, net::SocketAddr, sync::Arc, time::Duration};
+use std::{assert_matches, io, net::SocketAddr, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience},

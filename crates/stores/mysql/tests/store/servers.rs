@@ -1,6 +1,7 @@
 //! Locks under a server's settings, foreign row and table locks, and late statements.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience, Release, Renewal},

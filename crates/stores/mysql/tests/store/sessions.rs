@@ -1,8 +1,7 @@
 //! `mode=session`. With `TTL`, which is longer than a test, only the end of a session frees a lock.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Holding, LossReason, Mode, Patience, Renewal},
     store::Store,

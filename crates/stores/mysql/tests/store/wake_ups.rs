@@ -1,8 +1,7 @@
 //! Waiters that the server wakes, and waiters that it cannot wake.
 
-use std::{cell::Cell, collections::HashSet};
+use std::{assert_matches, cell::Cell, collections::HashSet};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimant, Claimed, Mode, Patience},
     clock::ManualClock,

@@ -1,7 +1,8 @@
 //! A primary that dies, a standby that is promoted, a dump that is restored: what becomes of fences, holders and
 //! waiters.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, LossReason, Mode, Patience, Release, Renewal},
     error::{Applied, ErrorKind, Retry},

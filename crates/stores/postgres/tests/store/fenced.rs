@@ -1,6 +1,7 @@
 //! Tables that are not strict: those with the weaker trigger of old releases, and those with only a column.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{error::ErrorKind, fence::Fence};
 use fencepost_postgres::fenced::{FencedTable, Refused, STALE_FENCE};
 use fencepost_servers::PostgresServer;

@@ -1,9 +1,8 @@
 //! The parts of readers and permits that are specific to PostgreSQL. The conformance suite tests who may hold a lock
 //! together.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimed, LossReason, Mode, Patience, Renewal},
     error::ErrorKind,

@@ -1,14 +1,13 @@
 //! Faults of the set-up. Each causes a clear error at once.
 
-use std::{net::TcpListener, sync::Arc};
+use std::{assert_matches, net::TcpListener, sync::Arc};
 
-use assert_matches::assert_matches;
-use fencepost_core::url::StoreUrl;
 use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claimant, Claimed, Mode, Patience},
     error::{Applied, Error, ErrorKind, Retry},
     name::{LockName, MAX_NAME_BYTES, Namespace},
+    url::StoreUrl,
 };
 use fencepost_postgres::{Migrated, fenced::FencedTable};
 use fencepost_servers::{PostgresServer, free_address};

@@ -1,6 +1,7 @@
 //! Rows and transactions: how much each operation writes, what it waits for, and which clock decides.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Expected},
     claim::{Claimed, Mode, Patience, Renewal},

@@ -1,8 +1,7 @@
 //! `mode=session`: held for as long as the client's connection lives.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, LossReason, Mode, Patience, Renewal},
     error::{Applied, ErrorKind},

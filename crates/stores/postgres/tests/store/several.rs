@@ -1,8 +1,7 @@
 //! Several locks in one step.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimed, LossReason, Mode, Patience, Release, Renewal},
     error::{Applied, ErrorKind},

@@ -5,7 +5,8 @@ mod installing;
 mod kinds;
 mod model;
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{error::ErrorKind, fence::Fence, url::StoreUrl};
 use fencepost_postgres::fenced::{FencedTable, NO_FENCE, Refused, STALE_FENCE, WRONG_LOCK};
 use fencepost_servers::{PgBouncer, PostgresServer};

@@ -71,7 +71,7 @@ async fn rows_are_locked_in_a_transaction_of_sqlx() {
     let mut b = connected(&server).await;
     let mut first = a.begin().await.unwrap();
     let mut second = b.begin().await.unwrap();
-    // A static string is the only form that both sqlx 0.8 and 0.9 accept.
+    // sqlx trusts a static string, and one can serve several queries.
     let one: &str = row_sql("SELECT id FROM orders WHERE id = $1", RowWait::No).leak();
     let any: &str = row_sql("SELECT id FROM orders ORDER BY id LIMIT 1", RowWait::Skip).leak();
     let locked: i64 = query_scalar(one).bind(1_i64).fetch_one(&mut *first).await.unwrap();

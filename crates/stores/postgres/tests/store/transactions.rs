@@ -1,6 +1,7 @@
 //! Locks inside the user's own transaction, on connections that the user lends.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::Attempt,
     error::{Applied, ErrorKind},

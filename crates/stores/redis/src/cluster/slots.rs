@@ -26,7 +26,7 @@ pub(super) fn read(answer: Value, asked: &str) -> Result<Vec<Range>, Failure> {
 /// The IP address of a node, from the metadata that follows its id.
 fn ip(known: Option<Value>) -> Option<String> {
     let known = Vec::<String>::from_redis_value(known?).ok()?;
-    known.chunks_exact(2).find(|pair| pair[0] == "ip").map(|pair| pair[1].clone())
+    known.as_chunks().0.iter().find(|[key, _]| key == "ip").map(|[_, ip]| ip.clone())
 }
 
 fn range(parts: Vec<Value>, asked: &str) -> Option<Range> {

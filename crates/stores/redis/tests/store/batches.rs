@@ -1,9 +1,8 @@
 //! Claims and releases that share a pipeline. Each test has one thread and forces the fast path, so requests that it
 //! sends together are one batch.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     claim_path::ClaimPath,

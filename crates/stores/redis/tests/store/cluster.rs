@@ -3,9 +3,8 @@
 mod messages;
 mod moving_slots;
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     clock::{BootClock, Clock, sleep},

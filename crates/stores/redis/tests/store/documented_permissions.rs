@@ -1,8 +1,7 @@
 //! The users that `docs/stores/redis.md` recommends can do everything, in every topology.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Forced, Patience, Release, Renewal},
     store::Store,

@@ -1,11 +1,11 @@
 //! A server that restarts, loses data, freezes, or contains foreign keys.
 
 use std::{
+    assert_matches,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Forced, Patience, Release, Renewal},
     clock::{BootClock, Clock},

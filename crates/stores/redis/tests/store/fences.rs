@@ -1,8 +1,7 @@
 //! Fences from the server's clock. The rules that hold for every store with fences are in the conformance suite.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Claimed, Forced, Patience, Release},
     clock::{BootClock, wall_unix_ms},

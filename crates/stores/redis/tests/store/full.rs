@@ -1,8 +1,7 @@
 //! A server that has reached `maxmemory` and evicts nothing: what is held stays held, and new claims fail.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claimed, Mode, Patience, Release, Renewal},

@@ -1,6 +1,7 @@
 //! Renewal, release and force.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Claimed, Forced, LossReason, Mode, Patience, Release, Renewal},
     error::ErrorKind,

@@ -1,8 +1,7 @@
 //! Users with few permissions, or none.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Claimed, Forced, Mode, Patience, Release, Renewal},

@@ -1,8 +1,7 @@
 //! A master behind sentinels: which sentinels the client believes, and what a failover does to holders and waiters.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, LossReason, Patience, Release, Renewal},
     error::{Applied, ErrorKind},

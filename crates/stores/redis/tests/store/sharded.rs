@@ -1,12 +1,12 @@
 //! Two servers behind a proxy that passes for one master, and sends a whole script to the shard of its first key.
 
 use std::{
+    assert_matches,
     io::{BufRead, BufReader, Write},
     net::{SocketAddr, TcpListener, TcpStream},
     thread,
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claimed, Patience, Release},
     claim_path::ClaimPath,

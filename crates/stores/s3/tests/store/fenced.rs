@@ -1,6 +1,7 @@
 //! Objects that reject a late holder.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{error::ErrorKind, fence::Fence};
 use fencepost_patterns::fenced::{FencedObject, Objects, Put, Refused};
 use fencepost_s3::Bucket;

@@ -1,6 +1,7 @@
 //! The removal of expired cells.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     pruning::Pruning,

@@ -2,16 +2,15 @@
 //! is configured to honour Curator's nodes. Kazoo's transactions can use a grant's guard.
 
 use std::{
+    assert_matches,
     io::{BufRead, BufReader, Write},
     path::Path,
     process::{ChildStdin, ChildStdout, Command, Stdio},
 };
 
-use assert_matches::assert_matches;
 use fencepost_core::claim::Release;
-use fencepost_zookeeper::ZooKeeperGuard;
-
 use fencepost_servers::KilledOnDrop;
+use fencepost_zookeeper::ZooKeeperGuard;
 
 use super::*;
 

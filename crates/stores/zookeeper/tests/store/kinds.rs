@@ -1,6 +1,7 @@
 //! Readers and permits: what they leave in the ensemble, and what happens when somebody interferes there.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Forced, Mode, Release, Renewal},
     error::ErrorKind,

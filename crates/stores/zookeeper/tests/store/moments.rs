@@ -1,10 +1,11 @@
 //! Faults and races between two requests of one claim.
 
-use assert_matches::assert_matches;
-use fencepost_core::store::Store;
+use std::assert_matches;
+
 use fencepost_core::{
     cells::{Change, Changed, Expected},
     claim::{Mode, Release, Renewal, Want},
+    store::Store,
 };
 use futures_util::FutureExt;
 use tokio::task::JoinSet;

@@ -1,6 +1,7 @@
 //! The queue: its nodes, their order, and lost requests and replies.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{
     claim::{Release, Renewal},
     error::ErrorKind,

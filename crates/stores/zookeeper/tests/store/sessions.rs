@@ -1,8 +1,7 @@
 //! Sessions: many locks share one, all lose it at once, and the client opens a new one.
 
-use std::time::SystemTime;
+use std::{assert_matches, time::SystemTime};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Release, Renewal},
     clock::Moment,

@@ -1,6 +1,7 @@
 //! Latches and barriers, and work that is due once in a period.
 
 use std::{
+    assert_matches,
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering},
@@ -8,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{ErrorKind, Wait, barrier::Passage, once::Due};
 use tokio::task::JoinSet;
 

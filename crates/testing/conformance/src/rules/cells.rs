@@ -1,8 +1,7 @@
 //! Cells: values that change on condition of their version.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{ErrorKind, error::Applied, store::Store};
 use fencepost_core::{
     cells::{Cell, Cells, Change, Changed, Expected, MAX_CELL_BYTES, Version},

@@ -1,8 +1,7 @@
 //! Elections: one leader at a time, whose term and leader value every observer sees.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Acquired, Attempt, Efficiency, ErrorKind, Locks,
     election::{Election, Leader, Leadership, Observer},

@@ -1,8 +1,7 @@
 //! C2 to C4: errors, names, and foreign values.
 
-use std::{fmt::Debug, time::Duration};
+use std::{assert_matches, fmt::Debug, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Acquired, Efficiency, Error, ErrorKind, Locks, Namespace};
 use fencepost_core::{
     cells::{Change, Expected},

@@ -1,8 +1,7 @@
 //! F1 to F4: numbers that only rise.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Correctness, ErrorKind, Fence, Lease, Locks};
 use fencepost_core::{
     claim::{Forced, Mode, Renewal},

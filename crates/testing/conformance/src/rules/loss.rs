@@ -1,8 +1,7 @@
 //! L1 to L4: how a holder learns of a loss.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, ErrorKind};
 use fencepost_core::claim::{Holding, LossReason, Mode};
 use fencepost_servers::Condition;

@@ -1,8 +1,7 @@
 //! Work that is done once for its key, however often it is asked for.
 
-use std::{convert::Infallible, time::Duration};
+use std::{assert_matches, convert::Infallible, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{
     Efficiency, Locks,
     once::{Kept, NotKept, Once, Ran, Refusal},

@@ -1,8 +1,7 @@
 //! O1 to O4: the owner of a grant, and what other clients can do to the grant.
 
-use std::sync::Arc;
+use std::{assert_matches, sync::Arc};
 
-use assert_matches::assert_matches;
 use fencepost::ErrorKind;
 use fencepost_core::{
     claim::{Claim, Claimed, Forced, Holding, LossReason, Patience, Release, Renewal},

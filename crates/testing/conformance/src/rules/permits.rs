@@ -1,6 +1,7 @@
 //! Semaphores: how many permits there are, who gets them next, and which slots they are.
 
 use std::{
+    assert_matches,
     collections::HashMap,
     sync::{
         Arc,
@@ -8,7 +9,6 @@ use std::{
     },
 };
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, ErrorKind};
 use fencepost_core::{
     claim::{Claim, Claimed, Mode, Patience, Release},

@@ -1,6 +1,7 @@
 //! Read-write locks: who may hold beside whom, and who gets in next.
 
 use std::{
+    assert_matches,
     sync::{
         Arc,
         atomic::{AtomicI64, AtomicU64, Ordering},
@@ -8,7 +9,6 @@ use std::{
     time::Duration,
 };
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, Efficiency, ErrorKind, Locks};
 use fencepost_core::claim::{Claim, Claimed, Forced, LossReason, Mode, Patience, Release, Renewal};
 use tokio::task::JoinSet;

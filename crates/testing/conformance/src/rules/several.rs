@@ -1,8 +1,7 @@
 //! Several locks at once: all or nothing, on every store.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, ErrorKind, lock::MAX_NAMES};
 use fencepost_core::claim::{Claimed, LossReason, Mode, Patience, Release, Renewal};
 use tokio::task::JoinSet;

@@ -1,8 +1,7 @@
 //! O5: when a process has ended, others on its host need not wait for the end of its lease.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, ErrorKind};
 use fencepost_core::{
     claim::{Claim, Mode},

@@ -1,8 +1,7 @@
 //! T1 to T3: what deadlines count from, whose clock counts, and how long a caller waits.
 
-use std::time::Duration;
+use std::{assert_matches, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost::{Attempt, Efficiency, ErrorKind, Locks, Wait};
 use fencepost_core::{
     capabilities::FreedOnDeath,

@@ -1,8 +1,7 @@
 //! W1 to W3: how a waiter wakes, how many do, and in which order.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     capabilities::{FreedOnDeath, Order},
     claim::{Claimed, Mode, Patience, Renewal},

@@ -2,9 +2,8 @@
 //!
 //! A master lets a script begin on a moving slot if all its keys exist, so each case has a holder and a waiter.
 
-use std::{sync::Arc, time::Duration};
+use std::{assert_matches, sync::Arc, time::Duration};
 
-use assert_matches::assert_matches;
 use fencepost_core::{
     claim::{Claim, Forced, Mode, Release},
     clock::{BootClock, sleep},

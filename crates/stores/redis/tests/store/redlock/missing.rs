@@ -1,6 +1,7 @@
 //! Records that a server has lost, and how the client restores them.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::{claim::Forced, error::Retry};
 use fencepost_servers::WallClock;
 

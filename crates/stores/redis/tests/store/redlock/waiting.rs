@@ -1,6 +1,7 @@
 //! Waiters and hand-overs.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use fencepost_core::clock::{ManualClock, wall_unix_ms};
 
 use super::*;

@@ -108,7 +108,7 @@ export class FencedCall {
     const { signal } = this.options;
     let waitMs = FIRST_WAIT_MS;
     let waitedMs = 0; // ends the wait even in a test that has stopped the clocks
-    for (let conflicts = 0; ; ) {
+    for (let conflicts = 0; ;) {
       signal?.throwIfAborted();
       held.check();
       let current = this.#rows[0] as NamedRow;

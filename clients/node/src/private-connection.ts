@@ -58,7 +58,7 @@ export class PrivateConnection implements Channel {
       return true;
     };
     this.#socket = connect({ path, onread: { buffer: readBuffer, callback } })
-      .on("data", (chunk) => this.#receive(chunk)) // not every kind of socket knows `onread`
+      .on("data", (chunk: Buffer) => this.#receive(chunk)) // not every kind of socket knows `onread`
       .on("drain", () => {
         this.#isCongested = false;
         this.#write();
@@ -72,10 +72,8 @@ export class PrivateConnection implements Channel {
   send({ method, path, body = "", isInBackground }: RawRequest): Exchange {
     const unwritten = `${method} ${path} ${Buffer.byteLength(body)}\n${body}`;
     const queue = path === "/v1/leases/renew" ? this.#renewals : this.#others;
-    let call!: Call;
-    const response = new Promise<RawResponse>((resolve, reject) => {
-      call = { id: 0, unwritten, queue, keepsProcessAlive: !isInBackground, resolve, reject };
-    });
+    const { promise: response, resolve, reject } = Promise.withResolvers<RawResponse>();
+    const call: Call = { id: 0, unwritten, queue, keepsProcessAlive: !isInBackground, resolve, reject };
 
     if (this.isOpen) {
       call.id = this.#calls.add(call);

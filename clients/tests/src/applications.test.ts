@@ -11,11 +11,11 @@ import { run, Servers } from "./servers.js";
 
 /** Each mocks another host, and forbids all other requests. */
 const MOCKS = {
-  nock: `const nock = require("nock");
+  nock: `const nock = require("nock").default;
     nock("http://provider.test").get("/").reply(200, "mocked");
     nock.disableNetConnect();`,
   msw: `const handler = require("msw").http.get("http://provider.test", () => new Response("mocked"));
-    require("msw/node").setupServer(handler).listen({ onUnhandledRequest: "error" });`,
+    require("msw/node").setupServer(handler).listen({ onUnhandledFrame: "error" });`,
 };
 
 /** The calls that wait for a restart of their service, and how each ends if none comes. */

@@ -10,6 +10,7 @@ import { run, Servers } from "./servers.js";
 const LOCK = `Fencepost.open("file:" + process.cwd() + "/locks").then((locks) => locks.withLock("a", {}, (lease) => lease.name))`;
 const IMPORT = `import { Fencepost } from "fencepost";`;
 const REQUIRE = `const { Fencepost } = require("fencepost");`;
+const TYPESCRIPT_5 = resolve("node_modules/typescript/bin/tsc");
 
 describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
   // Beside the tests, so that it cannot find their packages.
@@ -84,10 +85,11 @@ describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
     it(`package: TypeScript finds its types with --module ${settings}`, async () => {
       const text = `${IMPORT} export const name: Promise<string> = ${LOCK};`;
       const files = ["cts", "mts"].map((ending) => write(`${settings.split(" ")[0]}.${ending}`, text));
-      // A check of all declarations is slow, so only the oldest settings get it.
-      const check = settings === "commonjs" ? "--skipDefaultLibCheck" : "--skipLibCheck";
-      const flags = `--noEmit --strict ${check} --target es2020 --lib es2020 --types node --module ${settings}`;
-      await output("tsc", ...flags.split(" "), "--typeRoots", resolve("node_modules/@types"), ...files);
+      const flags = `--noEmit --strict --target es2020 --lib es2020 --types node --module ${settings}`.split(" ");
+      flags.push("--typeRoots", resolve("node_modules/@types"));
+      await output("tsc", "--skipDefaultLibCheck", ...flags, ...files);
+      // With these settings, TypeScript 5 ignores the package's `exports`, and later versions don't.
+      if (settings === "commonjs") await output(TYPESCRIPT_5, "--skipDefaultLibCheck", ...flags, ...files);
     });
   }
 });

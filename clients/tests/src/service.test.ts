@@ -14,7 +14,7 @@ it("the description is valid, and a client generated from it compiles and takes 
   const run = (program: string, args: string) =>
     execFileSync(program, args.split(" "), { cwd: "generated", encoding: "utf8" });
   run("openapi-typescript", "openapi.json --output schema.ts");
-  run("tsc", "--strict --skipLibCheck --module nodenext --types node take.ts");
+  run("tsc", "--ignoreConfig --strict --skipLibCheck --module nodenext --types node take.ts");
   const fence = run(process.execPath, `take.js ${service.url} ${TOKEN}`);
   assert.equal(fence.trim(), (await who(service, "orders/1")).holders[0]?.fence_str);
 });

@@ -96,7 +96,7 @@ async function hold(test: TestContext, code: string, { store = "redis", ttlMs = 
   const init = spawn("python3", ["-c", INIT, process.execPath, "--eval", program]);
   const lines = createInterface(init.stdout)[Symbol.asyncIterator]();
   const readPid = async () => {
-    const { value } = await lines.next();
+    const { value = "" } = await lines.next();
     assert.match(value, /^\d+$/);
     const pid = Number(value);
     test.after(() => hasEnded(pid) || process.kill(pid, "SIGKILL"));

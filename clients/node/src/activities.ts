@@ -95,11 +95,10 @@ export class Activities {
     this.#isClosed = true;
     for (const activity of this.#open.values()) activity.stop?.(reason);
     if (this.#open.size === 0) return true;
-    let timer: NodeJS.Timeout | undefined;
-    await new Promise<void>((resolve) => {
-      this.#onIdle = resolve;
-      timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
-    });
+    const { promise, resolve } = Promise.withResolvers<void>();
+    this.#onIdle = resolve;
+    const timer = setTimeout(resolve, CLOSE_TIMEOUT_MS);
+    await promise;
     clearTimeout(timer);
     const unfinished = this.#open.values();
     for (const activity of unfinished) activity.abandon?.();
@@ -111,7 +110,7 @@ export function closed(): FencepostError {
   return failure("closed", "the client is closed; open another one");
 }
 
-/** Aborts `target` with each of the signals, until the returned function is called. In Node 20, `AbortSignal.any` leaks. */
+/** Aborts `target` with each of the signals, until the returned function is called. `AbortSignal.any` cannot be undone. */
 export function forwardAbort(
   signals: readonly (AbortSignal | undefined)[],
   target: Pick<AbortController, "abort">,

@@ -57,7 +57,7 @@ export class Meter {
   #hasWarned = false;
 
   constructor(prefixes: readonly string[]) {
-    const sorted = [...prefixes].sort((one, other) => other.length - one.length);
+    const sorted = prefixes.toSorted((one, other) => other.length - one.length);
     const other = new Group("", prefixes.length > 0 ? ',group="other"' : "");
     this.#groups = [...sorted.map((prefix) => new Group(prefix, `,group=${quoted(prefix)}`)), other];
   }

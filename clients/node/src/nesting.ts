@@ -1,6 +1,6 @@
 // Finds work that waits for a lock which it holds itself. Many independent callers can share one client, so the client
 // has to know who awaits a call, and V8's async stack trace tells it: https://v8.dev/docs/stack-trace-api#async-stack-traces
-// AsyncLocalStorage would tell it too, but before Node 24 that slows down every promise of the application.
+// AsyncLocalStorage would also report calls that the work has started without awaiting them, which block nothing.
 
 import { setImmediate } from "node:timers/promises";
 import { warn } from "./errors.js";

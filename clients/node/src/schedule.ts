@@ -93,19 +93,20 @@ export async function runOnSchedule(
 
 /** The wait of `close` for the present run of a job. */
 class CloseWait {
+  #wait: PromiseWithResolvers<void> | undefined;
+
   /** Only set while `close` would have to wait. */
-  pending: Promise<void> | undefined;
-  #resolve: (() => void) | undefined;
+  get pending(): Promise<void> | undefined {
+    return this.#wait?.promise;
+  }
 
   begin(): void {
-    this.pending = new Promise((resolve) => {
-      this.#resolve = resolve;
-    });
+    this.#wait = Promise.withResolvers();
   }
 
   end(): void {
-    this.pending = undefined;
-    this.#resolve?.();
+    this.#wait?.resolve();
+    this.#wait = undefined;
   }
 }
 

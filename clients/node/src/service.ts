@@ -33,7 +33,7 @@ export interface Service {
 
 /** A service that somebody else runs. */
 export function serviceAt(url: string | URL, { token, agent }: ClientOptions): Service {
-  const parsed = URL.canParse(String(url)) ? new URL(url) : undefined;
+  const parsed = URL.parse(String(url));
   if (!parsed || !["http:", "https:"].includes(parsed.protocol)) {
     throw failure(
       "invalid",

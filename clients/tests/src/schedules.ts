@@ -130,10 +130,7 @@ export async function outcomes(service: Target): Promise<string[]> {
 
 /** Holds back the first reply to `begin` until `deliver` is called. */
 function lateBegin() {
-  let onReply: (send: () => void) => void;
-  const arrived = new Promise<() => void>((resolve) => {
-    onReply = resolve;
-  });
+  const { promise: arrived, resolve: onReply } = Promise.withResolvers<() => void>();
   const holdBack = atFirst("begin", (_, reply, socket) => onReply(() => socket.write(reply)));
   return { holdBack, arrived, deliver: () => arrived.then((send) => send()) };
 }

@@ -366,7 +366,7 @@ impl Contention {
     }
 }
 
-/// Lets work under a lock return an [`io::Result`]. Use [`io::Error::downcast`] to get the original error back.
+/// Lets work under a lock return an [`io::Result`]. Call `downcast` on its error to get the original one back.
 impl From<Error> for io::Error {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {

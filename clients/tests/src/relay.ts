@@ -41,7 +41,7 @@ export async function relay(
       request = /^POST .*/.exec(data.toString())?.[0] ?? request;
       upstream.write(edit(data.toString("latin1")), "latin1");
     });
-    upstream.on("data", (reply) => fault(request, reply, client));
+    upstream.on("data", (reply: Buffer) => fault(request, reply, client));
     const close = () => {
       client.destroy();
       upstream.destroy();

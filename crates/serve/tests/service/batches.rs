@@ -124,13 +124,16 @@ fn several_locks_are_all_or_none_also_after_a_cancellation() {
         let busy = post(&world, "take", &json!({ "names": ["b", "a"], "wait": "200ms" })).problem();
         assert_eq!((&busy["type"], &busy["lock"]), (&json!("/problems/busy"), &json!("b")));
         assert_eq!(held(&world), ["b"]);
+        // The waiter leaves the queue only after its answer (C1), and must not be taken for the next one.
+        let waiters = || world.get("/v1/locks/b").json()["waiters"].as_array().unwrap().len();
+        eventually(|| waiters() == 0);
 
         let headers = [JSON, "Fencepost-Request: 0123456789abcdef"];
         let body = r#"{"names": ["a", "b"], "wait": "5m", "ttl": "5m"}"#;
         let answer = thread::scope(|scope| {
             let waiter = scope.spawn(|| world.ask("POST", "/v1/leases/take", &headers, body));
-            eventually(|| world.get("/v1/locks/b").json()["waiters"].as_array().unwrap().len() == 1);
-            world.post("/v1/cancel", r#"{"request": "0123456789abcdef"}"#);
+            eventually(|| waiters() == 1);
+            assert_eq!(world.post("/v1/cancel", r#"{"request": "0123456789abcdef"}"#).status, 204);
             waiter.join().unwrap()
         });
         assert_eq!(answer.problem()["type"], "/problems/cancelled");

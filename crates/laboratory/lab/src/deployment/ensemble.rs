@@ -17,7 +17,7 @@ use super::{
     interface::Deployment,
     server_fault::{ServerFault, not_possible},
 };
-use crate::stop::Stop;
+use crate::{fault::state, stop::Stop};
 
 /// The delay of a slow disk. It is longer than the members of etcd wait for their leader.
 const DELAY: Duration = Duration::from_millis(2500);
@@ -99,14 +99,16 @@ impl<C: Consensus> Deployment for Ensemble<C> {
 
     fn shows(&self, fault: ServerFault) -> Result<Option<String>, Stop> {
         let nodes = self.members.data_nodes();
-        let leaders = (0..nodes.len()).filter(|member| self.members.leads(*member));
+        // On a busy machine the leader can change by itself, so the processes are better evidence.
+        let pids = nodes.iter().map(|node| node.pid());
         Ok(match fault {
-            ServerFault::SlowDisk => {
-                let traced: Vec<_> = leaders.map(|leader| SlowDisk::is_of(nodes[leader].pid())).collect();
-                Some(format!("traced: {traced:?}"))
+            ServerFault::SlowDisk => Some(format!("traced: {:?}", pids.map(SlowDisk::is_of).collect::<Vec<_>>())),
+            ServerFault::CrashMaster | ServerFault::FreezeLeader => {
+                Some(format!("the members: {:?}", pids.map(state).collect::<Vec<_>>()))
             }
-            ServerFault::CrashMaster | ServerFault::FreezeLeader | ServerFault::CutOffLeader => {
-                Some(format!("leaders: {:?}", leaders.collect::<Vec<_>>()))
+            ServerFault::CutOffLeader => {
+                let leaders: Vec<_> = (0..nodes.len()).filter(|member| self.members.leads(*member)).collect();
+                Some(format!("leaders: {leaders:?}"))
             }
             _ => None,
         })

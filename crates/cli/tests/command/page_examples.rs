@@ -173,7 +173,7 @@ fn the_examples_of_all_pages_work() {
         }
         servers.clear();
     }
-    assert!(failures.is_empty(), "{} examples fail:\n\n{}", failures.len(), failures.join("\n\n"));
+    assert!(failures.is_empty(), "{} examples fail:\n{}", failures.len(), failures.join("\n"));
     assert!(unused.is_empty(), "no page has these any more: {unused:?}");
 }
 

@@ -13,7 +13,7 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.stream.IntStream;
 
-/** How the Java client renews and takes many locks. The arguments are those of {@link ClientChecks}. */
+/** How the Java client renews and takes many locks. */
 final class BatchChecks {
     private static final Options FOREVER = Options.waitForever();
     private static final Options SHORT_TTL = FOREVER.ttl(Duration.ofSeconds(6));
@@ -25,10 +25,7 @@ final class BatchChecks {
     }
 
     public static void main(String[] args) throws ReflectiveOperationException {
-        Fencepost locks = args.length > 1
-                ? Fencepost.builder(args[1]).token(args[2]).build()
-                : Fencepost.open(System.getenv("FENCEPOST_STORE"));
-        BatchChecks.class.getDeclaredMethod(args[0]).invoke(new BatchChecks(locks));
+        Check.runMethod(BatchChecks::new, args);
     }
 
     /** The test drops all replies once the lock "stall" is taken. */

@@ -1,3 +1,4 @@
+import fencepost.Fencepost;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.util.Objects;
@@ -6,6 +7,7 @@ import java.util.concurrent.FutureTask;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import java.util.function.BooleanSupplier;
+import java.util.function.Function;
 
 /** Assertions for the checks that only Java has. ../src/java.test.ts runs those, and expects the exit code 0. */
 final class Check {
@@ -14,6 +16,15 @@ final class Check {
     }
 
     private Check() {}
+
+    /** Runs the method that the first argument names. Two more arguments are a shared service and its token. */
+    static void runMethod(Function<Fencepost, Object> create, String[] args) throws ReflectiveOperationException {
+        Fencepost locks = args.length > 1
+                ? Fencepost.builder(args[1]).token(args[2]).build()
+                : Fencepost.open(System.getenv("FENCEPOST_STORE"));
+        Object checks = create.apply(locks);
+        checks.getClass().getDeclaredMethod(args[0]).invoke(checks);
+    }
 
     static void equal(Object actual, Object expected) {
         that(Objects.equals(actual, expected), "expected " + expected + ", but got " + actual);

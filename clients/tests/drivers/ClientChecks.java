@@ -27,7 +27,7 @@ import java.util.concurrent.locks.LockSupport;
 import java.util.logging.Logger;
 import java.util.stream.IntStream;
 
-/** What only the Java client does. The arguments are the name of a method, and then a service and its token, if any. */
+/** What only the Java client does. */
 final class ClientChecks {
     private static final String STORE = System.getenv("FENCEPOST_STORE");
     private static final Options FOREVER = Options.waitForever();
@@ -40,8 +40,7 @@ final class ClientChecks {
     }
 
     public static void main(String[] args) throws ReflectiveOperationException {
-        Fencepost locks = args.length > 1 ? Fencepost.builder(args[1]).token(args[2]).build() : Fencepost.open(STORE);
-        ClientChecks.class.getDeclaredMethod(args[0]).invoke(new ClientChecks(locks));
+        Check.runMethod(ClientChecks::new, args);
     }
 
     void reentrant() throws Exception {

@@ -38,7 +38,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{LossReason, Release},
+    claim::{Attempt, LossReason, Release},
     clock,
     error::{Error, ErrorKind, Operation},
     fork::PerProcess,
@@ -50,7 +50,7 @@ use self::driver::Driver;
 use crate::{
     lease,
     locks::{self, LocksBuilder},
-    request::{Attempt, LockRequest},
+    request::LockRequest,
     scope::{self, Request, Scope},
 };
 

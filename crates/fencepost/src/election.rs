@@ -34,7 +34,7 @@ mod proclamation;
 use std::{future::Future, pin::pin, sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Claimant, Holding, LossReason, Release},
+    claim::{Attempt, Claimant, Holding, LossReason, Release},
     clock,
     error::Error,
     limits::Wait,
@@ -55,7 +55,7 @@ use crate::{
     lock::Exclusive,
     locks::Locks,
     observe::{Candidacy, ClientMetrics},
-    request::{Attempt, LeaseOptions, acquire_lease, lease_options},
+    request::{LeaseOptions, acquire_lease, lease_options},
 };
 use proclamation::{Proclamation, keep_published};
 

@@ -5,15 +5,13 @@ mod acquire;
 use std::{marker::PhantomData, sync::Arc, time::Duration};
 
 use fencepost_core::{
-    claim::{Holding, Mode, Want},
+    claim::{Attempt, Holding, Mode, Want},
     error::Error,
     limits::{Ttl, Wait},
     machine::Upkeep,
     name::LockName,
     purpose::Purpose,
 };
-
-pub(crate) use fencepost_core::claim::Attempt;
 
 pub(crate) use self::acquire::{FIRST_ANSWER_WITHIN, acquire_lease};
 use crate::{

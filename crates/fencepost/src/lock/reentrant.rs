@@ -6,7 +6,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::{Contention, Holder, Holding, LockState, Release},
+    claim::{Attempt, Contention, Holder, Holding, LockState, Release},
     clock,
     error::{Error, ErrorKind, Operation},
     limits::Wait,
@@ -19,7 +19,7 @@ use fencepost_core::{
 use crate::{
     lease::Lease,
     locks::Locks,
-    request::{Attempt, FIRST_ANSWER_WITHIN, LeaseOptions, acquire_lease, lease_options},
+    request::{FIRST_ANSWER_WITHIN, LeaseOptions, acquire_lease, lease_options},
 };
 
 /// An owner that can take a lock again while it already holds it. Created by [`Locks::reentrant`].

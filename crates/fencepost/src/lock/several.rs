@@ -12,7 +12,7 @@
 use std::{collections::BTreeSet, fmt::Display, future::Future, time::Duration};
 
 use fencepost_core::{
-    claim::{Contention, Holding, LossReason, Mode, Release, Want},
+    claim::{Attempt, Contention, Holding, LossReason, Mode, Release, Want},
     error::{Error, ErrorKind, Operation},
     fence::Fence,
     limits::Wait,
@@ -25,7 +25,7 @@ use crate::{
     lease::Lease,
     lock::Exclusive,
     locks::Locks,
-    request::{Attempt, LeaseOptions, acquire_lease, lease_options},
+    request::{LeaseOptions, acquire_lease, lease_options},
 };
 
 /// The maximum number of locks in one request.

@@ -17,7 +17,7 @@ use std::{
 };
 
 use fencepost_core::{
-    claim::Mode,
+    claim::{Attempt, Mode},
     error::{Error, ErrorKind, Operation},
     owner::Owner,
     purpose::{Decided, Purpose},
@@ -32,7 +32,7 @@ use super::{
 use crate::{
     client::watchdog::{LeaseState, Worker},
     lease::Lease,
-    request::{Attempt, LockRequest},
+    request::LockRequest,
 };
 
 impl<P: Decided> Member<P> {

@@ -71,10 +71,9 @@ fn held(attempt: Attempt<Lease<Correctness>>) -> Lease<Correctness> {
     lease
 }
 
-/// Cargo builds the examples along with a package's tests, which are in `build/PACKAGE/HASH/out` beside them.
+/// Cargo builds the examples along with a package's tests, in a folder above them.
 fn example(name: &str) -> PathBuf {
     let tests = std::env::current_exe().unwrap();
-    let example = tests.ancestors().nth(5).unwrap().join("examples").join(name);
-    assert!(example.exists(), "built by `cargo test -p fencepost` or `cargo build -p fencepost --example {name}`");
-    example
+    let mut places = tests.ancestors().map(|folder| folder.join("examples").join(name));
+    places.find(|example| example.exists()).unwrap_or_else(|| panic!("run `cargo build -p fencepost --example {name}`"))
 }

@@ -16,7 +16,7 @@ fn small(url: impl Into<String>) -> Plan {
 async fn measured(plan: &Plan) -> Report {
     let mut heard = Vec::new();
     let report = fencepost_bench::run(plan, &mut |what, over| heard.push((what.to_owned(), over))).await.unwrap();
-    assert!(heard.windows(2).all(|two| two[0].1 <= two[1].1), "{heard:?}");
+    assert!(heard.is_sorted_by_key(|report| report.1), "{heard:?}");
     assert_eq!(heard.last().map(|last| last.1), Some(1.0));
     let works: Vec<_> = report.outcomes.iter().map(|outcome| (outcome.work, outcome.size)).collect();
     let tasks = Work::Tasks;

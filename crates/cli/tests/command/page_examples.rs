@@ -48,6 +48,7 @@ const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the e
 const NOT_RUN: &[(&str, &str)] = &[
     ("cargo install", "builds the program; scripts/trials/try-install does it"),
     ("cargo add", "changes the reader's project; scripts/trials/try-install builds one"),
+    ("cargo update", "changes our lock file"),
     ("cargo run", "builds an example"),
     ("sudo apt install", "installs a server of the system"),
     ("[stores]", "is a file of the host; the tests named `configuration` read such files"),

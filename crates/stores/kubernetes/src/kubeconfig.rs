@@ -15,6 +15,7 @@ use std::{
 use fencepost_core::{error::Error, files::read_at_most};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
+use serde_saphyr::options::{DuplicateKeyPolicy, NonFiniteFloatPolicy, Options};
 
 use crate::failure;
 
@@ -161,7 +162,7 @@ fn read_all(paths: &[PathBuf]) -> Result<Vec<(&Path, File)>, Error> {
             Err(error) => return Err(failure::kubeconfig(format!("cannot read the kubeconfig {shown}: {error}"))),
         };
 
-        let documents = serde_saphyr::from_multiple::<File>(&text).map_err(|error| {
+        let documents = serde_saphyr::from_multiple_with_options::<File>(&text, lenient_yaml()).map_err(|error| {
             // The parser's own message would quote secrets.
             let line = error.location().map(|location| format!(" in line {}", location.line())).unwrap_or_default();
             failure::kubeconfig(format!("the kubeconfig {shown} is malformed{line}"))
@@ -173,6 +174,16 @@ fn read_all(paths: &[PathBuf]) -> Result<Vec<(&Path, File)>, Error> {
         return Err(failure::kubeconfig(format!("there is no kubeconfig at {}", missing.join(" or "))));
     }
     Ok(files)
+}
+
+/// The parser's defaults refuse files that `kubectl` reads, or that a template has written with quotes.
+fn lenient_yaml() -> Options {
+    serde_saphyr::options! {
+        duplicate_keys: DuplicateKeyPolicy::LastWins,
+        non_finite_float_policy: NonFiniteFloatPolicy::AsString, // a hash such as 12e4567
+        coerce_quoted_scalars: true,
+        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false }, // the other limits still bound the work
+    }
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark, which is what PowerShell writes.

@@ -96,6 +96,25 @@ async fn the_store_logs_in_wherever_kubectl_does() {
     open_with(folder, kubeconfig(&cluster(), &format!("token: \"{token}\\n\""))).await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Kubernetes"]
+async fn edited_and_generated_kubeconfigs_are_read() {
+    let folder = tempfile::tempdir().unwrap();
+    let user = format!("token: {}", SERVER.token("locks", "fencepost"));
+    let plain = kubeconfig(&cluster(), &user);
+    let with_cluster_field = |field| kubeconfig(&format!("{}, {field}", cluster()), &user);
+    let many_aliases = format!("contexts: [&first {{name: first}}, {}", "{<<: *first}, ".repeat(200));
+    for (case, text) in [
+        ("the last of two keys counts", format!("current-context: other\n{plain}")),
+        ("many aliases", plain.replace("contexts: [", &many_aliases)),
+        ("a hash that looks like a number", with_cluster_field("extensions: [{name: a, extension: {sha: 12e4567}}]")),
+        ("a boolean in quotes", with_cluster_field("insecure-skip-tls-verify: 'false'")),
+    ] {
+        let store = open_with(folder.path(), text).await.expect(case);
+        passed(&store, &claim("edited-kubeconfigs", TTL)).await;
+    }
+}
+
 /// Each is refused before the client connects.
 #[tokio::test]
 #[ignore = "needs openssl"]

@@ -151,11 +151,26 @@ export function optionsOf<Options extends object>(given: Options | undefined, ad
   // `false` comes from `isReader && { shared: true }`.
   if (given === undefined || given === null || (given as unknown) === false) return {} as Options;
   const kind = Object.prototype.toString.call(given);
-  if (kind === "[object Object]") return given;
+  if (kind === "[object Object]") return withCheckedTypes(given);
   throw failure(
     "invalid",
     `the options must be an object, but the call got a value of the type ${kind.slice("[object ".length, -1)}; ${advice}`,
   );
+}
+
+/** The client computes with times before the service sees them, and JavaScript would convert any type for that. */
+function withCheckedTypes<Options extends object>(options: Options): Options {
+  for (const [option, value] of Object.entries(options)) {
+    if (option.endsWith("Ms") && value !== undefined && typeof value !== "number") {
+      throw failure(
+        "invalid",
+        `${option} must be a number of milliseconds; convert a string with Number(), and a Temporal.Duration with .total("milliseconds")`,
+      );
+    }
+    if (option === "signal" && value && typeof value.aborted !== "boolean")
+      throw failure("invalid", "signal must be an AbortSignal; if you have an AbortController, pass its .signal");
+  }
+  return options;
 }
 
 /** Like `optionsOf`, for the calls that create a client. An option that they ignored could select other locks. */

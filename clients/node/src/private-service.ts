@@ -107,6 +107,7 @@ export class PrivateService {
     child.stdin.end(this.#keepsLeasesAtEnd ? "keep\n" : "release\n");
     await new Promise((resolve) => child.once("exit", resolve));
     clearTimeout(timer);
+    if (this.#socketPath) removeSocket(this.#socketPath);
   }
 
   async #start(): Promise<string> {

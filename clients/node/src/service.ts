@@ -31,6 +31,12 @@ export interface Service {
   close(leases: AtEnd): void | Promise<void>;
 }
 
+/** Under `node --permission`, a refused connection would look like an outage, which calls wait out. */
+export function checkNetworkPermission(): void {
+  if (process.permission?.has("net") === false)
+    throw failure("forbidden", "Node does not allow this process to connect to the service; start it with --allow-net");
+}
+
 /** A service that somebody else runs. */
 export function serviceAt(url: string | URL, { token, agent }: ClientOptions): Service {
   const parsed = URL.parse(String(url));
@@ -40,7 +46,8 @@ export function serviceAt(url: string | URL, { token, agent }: ClientOptions): S
       "new Fencepost needs the URL of a service, such as http://127.0.0.1:7171; to connect to a store, call Fencepost.open",
     );
   }
-  const { protocol, hostname, port } = urlToHttpOptions(parsed);
+  checkNetworkPermission();
+  const { protocol, hostname, port } = urlToHttpOptions(new URL(parsed.origin));
   const options = {
     protocol,
     hostname,

@@ -7,7 +7,7 @@ import { Meter } from "./meter.js";
 import type { OpenOptions } from "./options.js";
 import { PrivateService } from "./private-service.js";
 import { packagedProgram } from "./program.js";
-import type { AtEnd, Service } from "./service.js";
+import { type AtEnd, checkNetworkPermission, type Service } from "./service.js";
 import { StoreClock } from "./store-clock.js";
 
 interface Entry {
@@ -31,9 +31,10 @@ export async function privateService(store: string, options: OpenOptions): Promi
   if (typeof store !== "string" || /^$|^https?:|\0/.test(store)) {
     throw failure(
       "invalid",
-      "Fencepost.open needs you to name a store, such as redis://10.0.0.5; to connect to a service, call new Fencepost(url)",
+      "Fencepost.open needs you to name a store in a string, such as redis://10.0.0.5; to connect to a service, call new Fencepost(url)",
     );
   }
+  checkNetworkPermission();
   const { namespace, program, takeover, metricGroups = [] } = options;
   if (takeover !== undefined && typeof takeover !== "boolean")
     throw failure("invalid", "takeover must be true or false");

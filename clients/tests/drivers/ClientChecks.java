@@ -386,6 +386,11 @@ final class ClientChecks {
         }
     }
 
+    void closePaused() throws Exception {
+        Check.signal("STOP", ProcessHandle.current().children().findFirst().orElseThrow());
+        locks.close();
+    }
+
     private static long threadsIn(String method) {
         return Thread.getAllStackTraces().values().stream()
                 .filter(stack -> List.of(stack).toString().contains(method))

@@ -1,7 +1,7 @@
 // What only the Java client has, and the recipes of its page. The assertions are in ../drivers/*Checks.java.
 
 import assert from "node:assert/strict";
-import { symlinkSync } from "node:fs";
+import { mkdtempSync, readdirSync, symlinkSync } from "node:fs";
 import { describe, it, type TestContext } from "node:test";
 import { fenceTable } from "fencepost";
 import pg from "pg";
@@ -129,6 +129,13 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     const { servers, store, java } = await setUp(test);
     const { stderr } = await java(["ClientChecks", "closeShared", (await servers.service(store)).url, TOKEN]);
     assert.equal(stderr, "");
+  });
+
+  it("java: private: close removes the socket of a service that it has to kill", async (test) => {
+    const { servers, java } = await setUp(test);
+    const TMPDIR = mkdtempSync(`${servers.folder}/paused-`);
+    await java(["ClientChecks", "closePaused"], { TMPDIR });
+    assert.deepEqual(readdirSync(TMPDIR), []);
   });
 
   it("java: SIGTERM waits for a run that nobody would repeat", async (test) => {

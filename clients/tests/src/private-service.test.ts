@@ -72,6 +72,30 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
     assert.equal((await run(process.execPath, ["--eval", program], { env })).stdout, "held\n");
   });
 
+  it("private: close removes the socket of a service that it has to kill", async (test) => {
+    const program = `require("fencepost").Fencepost.open("memory:paused").then((locks) => {
+        require("child_process").execFileSync("pkill", ["-STOP", "-P", String(process.pid)]);
+        return locks.close();
+      });`;
+    const env = { ...process.env, TMPDIR: mkdtempSync(`${tmpdir()}/paused-`) };
+    test.after(() => rmSync(env.TMPDIR, { recursive: true, force: true }));
+    await run(process.execPath, ["--eval", program], { env });
+    assert.deepEqual(readdirSync(env.TMPDIR), []);
+  });
+
+  it("private: under --permission, a client works with the flags of the manual, and names --allow-net", async () => {
+    const flags = ["--permission", "--allow-fs-read=.", `--allow-fs-read=${tmpdir()}`, "--allow-child-process"];
+    const lockWith = (client: string, ...more: string[]) => {
+      const program = `const { Fencepost } = require("fencepost");
+        (async () => (${client}).withLock("a", { waitMs: 0 }, () => console.log("held")))();`;
+      return run(process.execPath, [...flags, ...more, "--eval", program]);
+    };
+    const open = `await Fencepost.open("memory:permission")`;
+    assert.equal((await lockWith(open, "--allow-net")).stdout, "held\n");
+    for (const client of [open, `new Fencepost("http://127.0.0.1:1")`])
+      await assert.rejects(lockWith(client), { stderr: /AccessDeniedError: .*--allow-net/ });
+  });
+
   it("java: private: an interrupt at any moment leaves no lock behind", async (test) => {
     const { client, store, observer } = await setUp(test, "java");
     const { result } = await client.start("cancelMany", store, "many", { ttlMs: 600_000 }).expect("returned");

@@ -88,12 +88,20 @@ describe("values in Node", { timeout: 180_000 }, () => {
       () => locks.withLock("a", secret, String),
       () => locks.several(["a"], [secret] as never),
       () => locks.several(["a", "b"], { waitMs: -1 }),
+      () => locks.lock("a", { waitMs: secret }),
+      () => locks.lock("a", { waitMs: 5000n as never }),
+      () => locks.lock("a", { signal: new AbortController() as never }),
+      () => Fencepost.open("memory:values", { waitMs: secret }),
       () => locks.several(null as never),
       () => locks.campaign("a", String as never),
     ]) {
       await assert.rejects(call, { name: "InvalidRequestError", message: /^(?!.*secret)/ }, String(call));
     }
     for (const none of [undefined, null, false]) await (await locks.lock("a", none as never)).release();
+  });
+
+  it("values: a password in the URL of a service may have a bare percent sign", () => {
+    assert.doesNotThrow(() => new Fencepost("http://ann:100%@127.0.0.1"));
   });
 
   it("values: a lease can be destructured and spread, also without a fence", async (test) => {

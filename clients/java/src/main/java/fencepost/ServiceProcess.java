@@ -125,6 +125,7 @@ final class ServiceProcess {
         Future<?> timer = Background.schedule(END_TIMEOUT_MS, process.toHandle()::destroyForcibly);
         awaitExit();
         timer.cancel(false);
+        removeSocket();
     }
 
     /** Starts the program that the user has named, or else that of a platform jar, or else the one on the PATH. */
@@ -229,10 +230,17 @@ final class ServiceProcess {
         if (retire("keep")) {
             // The caller may have leases to renew, so it must not wait for a disk or a log.
             Background.execute(() -> {
-                socket.toFile().delete(); // a killed service leaves these behind
-                socket.getParent().toFile().delete();
+                removeSocket();
                 Log.warn("the private service has exited with " + awaitExit() + "; the next request starts another");
             });
+        }
+    }
+
+    /** A killed service leaves its socket and its directory behind. */
+    private void removeSocket() {
+        if (socket != null) {
+            socket.toFile().delete();
+            socket.getParent().toFile().delete();
         }
     }
 

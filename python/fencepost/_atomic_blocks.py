@@ -34,6 +34,8 @@ _questions: WeakKeyDictionary[Any, _Question] = WeakKeyDictionary()
 
 def open_database() -> str | None:
     """Return the alias of a database with an open block, other than those that a `TestCase` rolls back."""
+    if "django.db" not in sys.modules:
+        return None
     question = _ask_sync_caller()
     return _in_this_thread() or (question.answer.result() if question and question.answer.done() else None)
 

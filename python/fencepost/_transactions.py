@@ -63,11 +63,11 @@ class TransactionGuard:
         watch_sqlalchemy()
         self._name = name
         self._ref = ref(self)
+        if not _is_watching:
+            return  # nothing will be recorded, since this guard stays out of `_guards`
         # Each with the thread or task that has used it.
         self.sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
         self.writers: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
-        if not _is_watching:
-            return
         _guards.set((*(guard for guard in _guards.get() if guard()), self._ref))
         # `Session.delete` fires no event, so we watch the caller's open sessions from the start.
         for transaction, runner in _open_transactions():

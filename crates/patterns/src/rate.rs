@@ -35,6 +35,10 @@ pub mod file;
 pub mod postgres;
 #[cfg(feature = "redis")]
 pub mod redis;
+#[cfg_attr(
+    not(all(feature = "postgres", feature = "redis")),
+    expect(unreachable_pub, reason = "`bindings` exports them")
+)]
 pub(crate) mod shared_keys;
 
 use std::{

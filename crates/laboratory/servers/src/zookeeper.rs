@@ -160,7 +160,7 @@ impl ZooKeeperServer {
     /// Starts it again on the same address with the data it had, and waits until it serves.
     pub fn launch(&self) {
         self.spawn();
-        assert!(self.answers_soon(), "ZooKeeper does not answer");
+        assert!(self.answers_soon(), "ZooKeeper does not answer:\n{}", self.log());
     }
 
     /// The server's answer to one of its four-letter commands; `None` when it does not answer.

@@ -28,7 +28,7 @@ pub async fn open(database_url: &str, store_url: &str) -> anyhow::Result<PgPool>
 }
 
 async fn set_up(pool: &PgPool, database_url: &str, store_url: &str) -> anyhow::Result<()> {
-    // Only a store in PostgreSQL needs a migration.
+    // Redis needs no migration. A store in MySQL would need `stores::mysql::migrate_url`.
     let store = StoreUrl::parse(store_url)?;
     if store.scheme().starts_with("postgres") {
         migrate_url(store).await?;

@@ -1,4 +1,4 @@
-// Gets the one connection on which a fenced transaction runs, and lends it to the work in the form of the user's library.
+// Gets the one connection on which a fenced transaction runs.
 //
 // With Drizzle too, we take the connection from the pool and send BEGIN and COMMIT ourselves. Its own `transaction`
 // leaks the connection if BEGIN fails, takes a COMMIT that has rolled back for a success, and lets a broken connection
@@ -9,7 +9,6 @@ import {
   type DrizzleSession,
   drizzleSessionOf,
   isKysely,
-  isKyselyBuilder,
   isPgConnection,
   isPgPool,
   type Kysely,
@@ -21,10 +20,8 @@ import {
   serverErrors,
 } from "./drivers.js";
 import { type FencepostError, failure } from "./errors.js";
+import { type Lend, lendKysely, lendPg } from "./loan.js";
 import { IS_OUTSIDE } from "./sql.js";
-
-/** Runs some work with the user's form of the transaction. */
-export type Lend = <T>(work: (transaction: unknown) => Promise<T>) => Promise<T>;
 
 export interface Connection {
   readonly query: Query;
@@ -105,7 +102,7 @@ async function withPg<T>(
   const transaction: Connection["transaction"] = async (body) => {
     try {
       await query("BEGIN");
-      const result = await body(query, (work) => lend(client, session, work));
+      const result = await body(query, (work) => lendPg(client, session, work));
       await query("COMMIT");
       return result;
     } catch (error) {
@@ -128,71 +125,6 @@ async function withPg<T>(
     watched.unwatch();
     release(!isClean);
   }
-}
-
-/**
- * The work can use the connection only until it returns. A statement that it has not awaited could otherwise turn our
- * COMMIT into a rollback, or run with the fence of the connection's next user.
- */
-async function lend<T>(
-  client: PgConnection,
-  session: DrizzleSession | undefined,
-  work: (transaction: unknown) => Promise<T>,
-): Promise<T> {
-  let isWorking = false;
-  const query = (...args: unknown[]) => {
-    if (isWorking) return Reflect.apply(client.query, client, args);
-    const isDrizzlesOwn = session && /^(begin|commit|rollback)$/.test(Object(args[0]).text);
-    if (isDrizzlesOwn) return Promise.resolve({ rows: [] });
-    throw workHasEnded();
-  };
-  const refuse = () => {
-    throw failure("invalid", "fenced still needs this connection, and gives it back by itself; remove the call");
-  };
-  const replaced: Record<PropertyKey, unknown> = Object.assign(Object.create(null), {
-    query,
-    release: refuse,
-    end: refuse,
-  });
-  const lent = new Proxy(client, { get: (target, name) => replaced[name] ?? Reflect.get(target, name) });
-
-  const run = async (transaction: unknown) => {
-    isWorking = true;
-    try {
-      return await work(transaction);
-    } finally {
-      isWorking = false;
-    }
-  };
-  if (!session) return run(lent);
-  const ownSession: DrizzleSession = Object.create(session, { client: { value: lent } });
-  return ownSession.transaction(run);
-}
-
-/** Like `lend`. A plugin could not do this, since compiled queries and `withoutPlugins()` go around it. */
-async function lendKysely<T>(tx: Kysely, work: (transaction: unknown) => Promise<T>): Promise<T> {
-  let isWorking = true;
-  const executor = tx.getExecutor();
-  const guarded = executor.withConnectionProvider({
-    provideConnection: (use) => (isWorking ? executor.provideConnection(use) : Promise.reject(workHasEnded())),
-  });
-  // A transaction takes no other executor, except from its own when it makes a copy. Nobody else has `tx`.
-  executor.withPlugin = () => guarded;
-  const lent = tx.withPlugin({});
-  try {
-    const result = await work(lent);
-    if (!isKyselyBuilder(result)) return result;
-    throw failure(
-      "invalid",
-      "the work has returned a query instead of running it, so nothing was committed; add .execute()",
-    );
-  } finally {
-    isWorking = false;
-  }
-}
-
-function workHasEnded(): FencepostError {
-  return failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
 }
 
 async function refuseOpenTransaction(query: Query): Promise<void> {

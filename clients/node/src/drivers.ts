@@ -33,7 +33,7 @@ export interface Kysely {
 
 /** It runs the statements of a Kysely object. Each copy of that object has a copy of it, with the same provider. */
 export interface KyselyExecutor {
-  provideConnection(use: unknown): Promise<unknown>;
+  provideConnection(use: (connection: object) => Promise<unknown>): Promise<unknown>;
   withConnectionProvider(provider: Pick<KyselyExecutor, "provideConnection">): KyselyExecutor;
   withPlugin(plugin: object): KyselyExecutor;
 }

@@ -81,6 +81,7 @@ export class FencedCall {
   async run(db: object, take: () => Promise<SeveralLeases>, nesting: NestingCheck): Promise<unknown> {
     const checkout = await checkoutOf(db);
     const held = await take().catch(rethrowAs("lost"));
+    held.beginWork();
     let result: unknown;
     try {
       const wait = { db, checkout, leftMs: this.#leftMs, signals: [this.options.signal, held.signal] };

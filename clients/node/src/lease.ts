@@ -6,6 +6,7 @@ import type { Jsonified } from "./json.js";
 import type { Hold } from "./meter.js";
 import { type ReleaseOperation, sendRelease, warnOfFailedRelease } from "./release.js";
 import { storeResult } from "./result.js";
+import { isInMemory } from "./service.js";
 import { type Watch, Watchdog } from "./watchdog.js";
 import { type Part, WatchdogGroup } from "./watchdog-group.js";
 
@@ -190,7 +191,7 @@ export class RenewedLease implements Lease {
   async run<T>(work: (lease: this) => T | PromiseLike<T>): Promise<T> {
     if (this.#released) this.check(); // the client was closed just after the grant
     let result: T;
-    this.#outcome = "failed";
+    this.beginWork();
     try {
       result = await work(this);
       // Work that has seen a stop may have returned half done.
@@ -203,6 +204,11 @@ export class RenewedLease implements Lease {
     const loss = await this.#end();
     if (loss) throw loss;
     return result;
+  }
+
+  /** From now on, `close` waits for the release, and a run that ends without an outcome counts as failed. */
+  beginWork(): void {
+    this.#outcome = "failed";
   }
 
   /** `runUntil` asks `mustFinish` at the stop. If it returns true, the work is not told. */
@@ -227,7 +233,7 @@ export class RenewedLease implements Lease {
 
   /** Stores the result of `once`, which frees its key. If the service records nothing, the key stays for its TTL. */
   async keep<T>(value: T): Promise<Jsonified<T>> {
-    this.#watchdog.mute?.(); // a renewal that arrives after the result finds the key free
+    this.#watchdog.mute(); // a renewal that arrives after the result finds the key free
     this.#watchdog.onLoss = undefined;
     try {
       return await storeResult({ endpoint: this.#endpoint, identity: this.#identity, watchdog: this.#watchdog }, value);
@@ -261,7 +267,7 @@ export class RenewedLease implements Lease {
    * running, and nothing tells us whether it belongs to the caller of `close` instead.
    */
   #close(reason: FencepostError): void {
-    if (this.#isHeldWithoutWork() && this.#endpoint.service.clock) {
+    if (this.#isHeldWithoutWork() && isInMemory(this.#endpoint.service)) {
       this.#watchdog.onLoss = undefined; // `close` must await the release
       this.#watchdog.giveUp();
       this.#closing = this.#end();
@@ -272,7 +278,7 @@ export class RenewedLease implements Lease {
 
   /** A run that `close` waits for may need a lock that a leader holds. On a `memory:` store, it waits for none. */
   #stopLeader(reason: FencepostError): void {
-    if (this.#releaseOperation === "resign" && !this.#endpoint.service.clock) this.#stopWork(reason);
+    if (this.#releaseOperation === "resign" && !isInMemory(this.#endpoint.service)) this.#stopWork(reason);
   }
 
   #mayHaveSeenStop(): boolean {

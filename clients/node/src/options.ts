@@ -173,7 +173,7 @@ function withCheckedTypes<Options extends object>(options: Options): Options {
   return options;
 }
 
-/** Like `optionsOf`, for the calls that create a client. An option that they ignored could select other locks. */
+/** Like `optionsOf`, for the calls whose options the service never sees, and so cannot check. */
 export function settingsOf<Options extends object>(call: string, given: Options, known: (keyof Options)[]): Options {
   const options = optionsOf(given, `${call} takes { ${known.join(", ")} }`);
   const unknown = Object.keys(options).find((option) => !known.includes(option as keyof Options));

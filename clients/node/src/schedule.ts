@@ -6,6 +6,7 @@ import type { Run } from "./lease.js";
 import type { Leasing } from "./leasing.js";
 import { type ScheduleOptions, toFields } from "./options.js";
 import { type Acquire, repeat } from "./repeat.js";
+import { isInMemory } from "./service.js";
 import { JobTimer } from "./store-clock.js";
 import { localTimeZone, Ticks } from "./ticks.js";
 import type { Reply, Transport } from "./transport.js";
@@ -79,7 +80,7 @@ export async function runOnSchedule(
   const unlist = leasing.activities.add({
     drain() {
       // A test may leave a run behind on its `memory:` store, and a run that calls `close` would wait for itself.
-      if (endpoint.service.clock || leasing.nesting.isCalledUnder(name)) closeWait.end();
+      if (isInMemory(endpoint.service) || leasing.nesting.isCalledUnder(name)) closeWait.end();
       return closeWait.pending;
     },
   });

@@ -31,6 +31,11 @@ export interface Service {
   close(leases: AtEnd): void | Promise<void>;
 }
 
+/** Whether this is the private service of a `memory:` store, which usually means that a test is running. */
+export function isInMemory(service: Service): boolean {
+  return service.clock !== undefined;
+}
+
 /** Under `node --permission`, a refused connection would look like an outage, which calls wait out. */
 export function checkNetworkPermission(): void {
   if (process.permission?.has("net") === false)

@@ -102,6 +102,11 @@ export class SeveralLeases implements Several {
     await Promise.all(this.#leases.map((lease) => lease.confirm()));
   }
 
+  /** For work that releases the locks by itself, instead of using `run`. */
+  beginWork(): void {
+    for (const lease of this.#leases) lease.beginWork();
+  }
+
   /** Like `run` of a lease, for all locks. */
   async run<T>(work: (several: Several) => T | PromiseLike<T>): Promise<T> {
     const result = Promise.resolve().then(() => {

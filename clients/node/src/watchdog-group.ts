@@ -49,6 +49,10 @@ export class WatchdogGroup implements Watch {
     }
   }
 
+  mute(): void {
+    for (const watchdog of this.#watchdogs) watchdog.mute();
+  }
+
   stop(): void {
     for (const watchdog of this.#watchdogs) watchdog.stop();
   }

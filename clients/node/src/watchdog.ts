@@ -11,8 +11,8 @@ const MIN_PAUSE_MS = 10;
 /** A renewal can come up to this share of its pause early, to join a batch. */
 const EARLY_SHARE = 1 / 8;
 
-/** What a lease needs of its watchdog, or of a group of them. */
-export type Watch = Omit<Watchdog, "mute"> & Partial<Pick<Watchdog, "mute">>;
+/** What a lease needs of its watchdog, or of a group of them: all its public members. */
+export type Watch = Pick<Watchdog, keyof Watchdog>;
 
 /**
  * Renews one lease, and reports its loss at the deadline at the latest, whatever the network does. A single alarm calls

@@ -1,13 +1,14 @@
-// What `fenced` and its neighbours do before the work begins: with wrong arguments, long waits and foreign fences.
+// What `fenced` and its neighbours do with wrong arguments, long waits, foreign fences, and work that ends too early.
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { describe, it, type TestContext } from "node:test";
+import { sql as drizzleSql } from "drizzle-orm";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { Fencepost, fenceTable, transactionLock } from "fencepost";
-import { Kysely, PostgresDialect } from "kysely";
+import { CompiledQuery, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
 import { ask, eventually, run, Servers } from "./servers.js";
 
@@ -118,6 +119,45 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     const warned = once(process, "warning");
     await assert.rejects(locks.withLock(ORDER.lock, nested), { code: "busy" });
     assert.match((await warned)[0].message, /remove the lock around it, or name all rows in one call/);
+  });
+
+  it("node: work that tries to end its transaction commits nothing, even if it goes on", async (test) => {
+    const { locks, pool } = await setUp(test);
+    await pool.query("CREATE TABLE ledger (entry int)");
+    const kysely = new Kysely({ dialect: new PostgresDialect({ pool }) });
+    type Work = (send: (text: string) => Promise<unknown>) => Promise<unknown>;
+    const calls = [
+      (work: Work) => locks.fenced(pool, ORDER, (tx) => work(async (text) => tx.query(text))),
+      (work: Work) =>
+        locks.fenced(drizzle(pool), ORDER, (tx) => work(async (text) => tx.execute(drizzleSql.raw(text)))),
+      (work: Work) => locks.fenced(kysely, ORDER, (tx) => work((text) => tx.executeQuery(CompiledQuery.raw(text)))),
+    ];
+    const swallowing =
+      (...texts: string[]): Work =>
+      async (send) => {
+        for (const text of texts) await send(text).catch(() => {});
+      };
+    const INSERT = "INSERT INTO ledger VALUES (1)";
+
+    for (const call of calls) {
+      for (const end of ["COMMIT", " rollback;", "END", "ABORT", "ROLLBACK AND CHAIN"]) {
+        await assert.rejects(call(swallowing(INSERT, end, "BEGIN", INSERT, "COMMIT")), { code: "aborted" });
+        assert.equal((await pool.query("SELECT FROM ledger")).rowCount, 0, end);
+      }
+      await call(swallowing("SAVEPOINT step", INSERT, "ROLLBACK TRANSACTION\nTO step", INSERT));
+      assert.equal((await pool.query("DELETE FROM ledger")).rowCount, 1);
+    }
+  });
+
+  it("node: close lets the work of fenced finish, on a memory: store too", async (test) => {
+    const { pool } = await setUp(test);
+    const locks = await Fencepost.open("memory:closing");
+    await locks.fenced(pool, ORDER, async (tx) => {
+      void locks.close();
+      await tx.query("UPDATE orders SET total = 1");
+    });
+    await locks.close();
+    assert.deepEqual((await pool.query("SELECT total FROM orders")).rows, [{ total: 1 }]);
   });
 
   it("java: fenced refuses wrong rows, stops at an interrupt, and recognizes another store's fence", async (test) => {

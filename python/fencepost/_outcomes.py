@@ -14,8 +14,8 @@ from typing import Any
 from fencepost._leases import BaseLease, BaseLock, logger
 from fencepost.errors import CommitUnknown, Error
 
-# The SQLSTATE classes for a failed connection and for a server that shuts down.
-_POSTGRES_DISCONNECTS = ("08", "57P")
+# The SQLSTATE classes with which a server or a pooler can end a session after the commit has taken effect.
+_POSTGRES_DISCONNECTS = ("08", "53", "57P", "58", "XX")
 # A shutdown, a kill (two numbers), a server that has gone, and a connection that is lost (two numbers).
 _MYSQL_DISCONNECTS = (1053, 1317, 1927, 2006, 2013, 2055)
 # What DB-API drivers raise for a broken connection. Each has classes of its own with these names.

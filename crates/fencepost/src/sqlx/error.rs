@@ -47,8 +47,8 @@ impl Error {
 /// Whether the connection has failed, or the server has ended the statement from outside, as it does for a restart.
 pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
     let Some(reply) = error.as_database_error() else { return true };
-    // The SQLSTATE classes for connections, for PostgreSQL's interventions, and for MySQL's.
-    reply.code().is_some_and(|code| ["08", "57P", "70"].iter().any(|class| code.starts_with(class)))
+    // The SQLSTATE classes with which a server or a pooler can end a session. MySQL's is 70.
+    reply.code().is_some_and(|code| ["08", "53", "57P", "58", "70", "XX"].iter().any(|class| code.starts_with(class)))
 }
 
 impl From<sqlx::Error> for Error {

@@ -38,7 +38,7 @@ record Acquisition<L extends Lease>(
     Result<L> await(Options options) throws InterruptedException {
         Transport transport = endpoint.transport;
         boolean hasTimeout = options.waitMs() != Long.MAX_VALUE;
-        LongSupplier elapsedMs = transport.clock.stopwatch();
+        LongSupplier elapsedMs = endpoint.state.clock.stopwatch();
         LongSupplier remainingMs = () -> Math.max(0, options.waitMs() - elapsedMs.getAsLong());
         long leastMs = Math.min(options.waitMs(), MIN_WAIT_MS);
         boolean wasQueued = false;
@@ -46,7 +46,7 @@ record Acquisition<L extends Lease>(
         int pauses = 0;
 
         for (long leftMs = options.waitMs(); ; leftMs = Math.max(remainingMs.getAsLong(), leastMs)) {
-            LongSupplier roundMs = transport.clock.stopwatch();
+            LongSupplier roundMs = endpoint.state.clock.stopwatch();
             try {
                 return attempt(Math.min(leftMs, MAX_WAIT_MS), options);
             } catch (FencepostException error) {
@@ -94,7 +94,7 @@ record Acquisition<L extends Lease>(
         Service service = endpoint.service();
         long timeoutMs = waitMs + extraTimeMs + Transport.TIMEOUT_MS;
         Request request = endpoint.requestToBegin(operation, fields, timeoutMs, service.newRequestId());
-        Activities activities = endpoint.transport.activities;
+        Activities activities = endpoint.state.activities;
         Runnable cancelWait = () -> Uninterruptibly.call(() -> {
             service.cancel(request.id());
             return null;

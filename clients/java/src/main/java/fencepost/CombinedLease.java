@@ -27,14 +27,14 @@ final class CombinedLease extends Lease {
 
     /** Returns the request for all these locks. {@code fields} has its options. */
     static Acquisition<Lease> acquisition(
-            Transport transport, List<String> names, JsonObject fields, Function<Reply, Grant> readGrant) {
+            ClientState state, List<String> names, JsonObject fields, Function<Reply, Grant> readGrant) {
         JsonArray list = new JsonArray();
         for (String name : names) {
             Endpoint.checkName(name);
             list.add(name);
         }
         fields.add("names", list);
-        Endpoint endpoint = Endpoint.ofSeveral(transport, describe(list));
+        Endpoint endpoint = Endpoint.ofSeveral(state, describe(list));
         long extraTimeMs = (names.size() - 1) * EXTRA_MS_FOR_EACH_LOCK;
         return new Acquisition<>(endpoint, "take", fields, extraTimeMs, reply -> of(endpoint, names, reply, readGrant));
     }

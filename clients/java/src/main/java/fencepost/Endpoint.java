@@ -17,6 +17,7 @@ final class Endpoint {
     private static final int MAX_NAME_BYTES = 512;
     private static final String SEVERAL = "leases";
 
+    final ClientState state;
     final Transport transport;
 
     private final String collection;
@@ -30,19 +31,20 @@ final class Endpoint {
         Reply send() throws InterruptedException;
     }
 
-    Endpoint(Transport transport, String collection, String name) {
+    Endpoint(ClientState state, String collection, String name) {
         if (!collection.equals(SEVERAL)) {
             checkName(name);
         }
-        this.transport = transport;
+        this.state = state;
+        this.transport = state.transport;
         this.collection = collection;
         this.name = name;
         this.index = transport.preferred;
     }
 
     /** For requests that name their locks in the body. {@code description} is only for messages. */
-    static Endpoint ofSeveral(Transport transport, String description) {
-        return new Endpoint(transport, SEVERAL, description);
+    static Endpoint ofSeveral(ClientState state, String description) {
+        return new Endpoint(state, SEVERAL, description);
     }
 
     static void checkName(String name) {

@@ -25,7 +25,10 @@ final class FencedCall {
     private static final long FIRST_WAIT_MS = 1000;
     /** The limit of lock_timeout. Beyond it, the session's own setting applies. */
     private static final long LONGEST_WAIT_MS = Integer.MAX_VALUE;
-    /** All holders advance their rows in one order, so that they don't deadlock. */
+    /**
+     * Java's holders advance their rows in this order, so that they don't deadlock. Another language may sort keys
+     * differently, and the advance is then repeated.
+     */
     private static final Comparator<FencedRow> ORDER = Comparator.<FencedRow, String>comparing(row -> row.lock)
             .thenComparing(row -> row.table)
             .thenComparing(row -> row.key.values().toString());

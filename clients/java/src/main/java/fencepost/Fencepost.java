@@ -43,7 +43,7 @@ public final class Fencepost implements AutoCloseable {
     private static final long TICK_DELAY_MS = 10_000;
     private static final long DEFAULT_RETRY_PAUSE_MS = 10_000;
 
-    private final Transport transport;
+    private final ClientState state;
     /** Null for a client of shared services. */
     private final PrivateService ownService;
     private final String label;
@@ -54,8 +54,8 @@ public final class Fencepost implements AutoCloseable {
     private final AtomicBoolean hasWarnedOfServiceDeath = new AtomicBoolean();
     private final AtomicBoolean isClosed = new AtomicBoolean();
 
-    private Fencepost(Transport transport, PrivateService ownService, String label, Gson gson) {
-        this.transport = transport;
+    private Fencepost(ClientState state, PrivateService ownService, String label, Gson gson) {
+        this.state = state;
         this.ownService = ownService;
         this.label = label;
         this.ownCodec = gson == null ? null : new JsonCodec(gson);
@@ -118,7 +118,7 @@ public final class Fencepost implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted; the client leaves the queue and releases a late grant
      */
     public Lease lock(String name, Options options) throws InterruptedException {
-        Endpoint endpoint = new Endpoint(transport, "locks", name);
+        Endpoint endpoint = new Endpoint(state, "locks", name);
         Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());
         return nesting.await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
     }
@@ -166,9 +166,9 @@ public final class Fencepost implements AutoCloseable {
      */
     public Leadership campaign(String name, String value, Options options) throws InterruptedException {
         options.refuseManualCheck("campaign");
-        Endpoint endpoint = new Endpoint(transport, "elections", name);
-        if (transport.meter != null) {
-            transport.meter.enter(name);
+        Endpoint endpoint = new Endpoint(state, "elections", name);
+        if (state.meter != null) {
+            state.meter.enter(name);
         }
         JsonObject fields = fields(options.with("word", new JsonPrimitive(value)));
         Function<Reply, Leadership> leaseOf =
@@ -183,12 +183,12 @@ public final class Fencepost implements AutoCloseable {
      */
     public Job lead(String name, String value, Options options, Task<? super Leadership> task) {
         options.refuseManualCheck("lead");
-        Endpoint election = new Endpoint(transport, "elections", name);
+        Endpoint election = new Endpoint(state, "elections", name);
         Endpoint.Attempt check = () -> {
             election.checkProtocol();
             return election.get();
         };
-        return Job.start(name, transport.activities, check, new Job.Rounds<Leadership>() {
+        return Job.start(name, state.activities, check, new Job.Rounds<Leadership>() {
             @Override
             public Leadership acquire() throws InterruptedException {
                 return campaign(name, value, options);
@@ -209,7 +209,7 @@ public final class Fencepost implements AutoCloseable {
      * again after an outage, and gets the present leader.
      */
     public Optional<Leader> leader(String name) throws InterruptedException {
-        if (new Endpoint(transport, "elections", name).get().body().get("leader") instanceof JsonObject leader) {
+        if (new Endpoint(state, "elections", name).get().body().get("leader") instanceof JsonObject leader) {
             return Optional.of(new Leader(leader.get("term_str").getAsLong(), leader.get("word").getAsString()));
         }
         return Optional.empty();
@@ -230,7 +230,7 @@ public final class Fencepost implements AutoCloseable {
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
-        return new Once(transport, codec(), this::fields, this::readGrant).run(key, type, options, work);
+        return new Once(state, codec(), this::fields, this::readGrant).run(key, type, options, work);
     }
 
     /**
@@ -258,7 +258,7 @@ public final class Fencepost implements AutoCloseable {
                 ? options
                 : options.with("local_time_zone", Options.nameOf(ZoneId.systemDefault()));
         Options terms = zoned.with("schedule", new JsonPrimitive(cron));
-        Endpoint endpoint = new Endpoint(transport, "jobs", name);
+        Endpoint endpoint = new Endpoint(state, "jobs", name);
         Function<Reply, Run> leaseOf =
                 reply -> reply.body().has("owner") ? new Run(endpoint, readGrant(reply), reply.body()) : null;
         long extraTimeMs = TICK_DELAY_MS + terms.millis("retry_pause").orElse(DEFAULT_RETRY_PAUSE_MS);
@@ -272,7 +272,7 @@ public final class Fencepost implements AutoCloseable {
      * whether to work, because the answer can be out of date when it arrives.
      */
     public List<Holder> holders(String name) throws InterruptedException {
-        return Holder.parseAll(new Endpoint(transport, "locks", name).get().body());
+        return Holder.parseAll(new Endpoint(state, "locks", name).get().body());
     }
 
     /**
@@ -289,7 +289,7 @@ public final class Fencepost implements AutoCloseable {
      * @throws FencepostException with the code {@code unsupported}, unless this client has opened {@code memory:}
      */
     public Testing testing() {
-        return new Testing(transport);
+        return new Testing(state);
     }
 
     /**
@@ -305,22 +305,21 @@ public final class Fencepost implements AutoCloseable {
         if (isClosed.getAndSet(true)) {
             return;
         }
-        boolean isInMemory = transport.clock.clients.contains(transport.activities);
-        if (!isInMemory) {
-            transport.activities.finishRuns();
+        if (!state.isInMemory) {
+            state.activities.finishRuns();
         }
-        boolean isIdle = transport.activities.close();
+        boolean isIdle = state.activities.close();
         // A shared service stays within reach, for the releases that are still being repeated.
         if (ownService != null) {
-            transport.isClosed = true;
-            transport.clock.clients.remove(transport.activities);
+            state.transport.isClosed = true;
+            state.clock.clients.remove(state.activities);
             ownService.leave(isIdle);
         }
     }
 
     /** Takes the locks for {@link #several} in one request. */
     Lease lockAll(List<String> names, Options options) throws InterruptedException {
-        Acquisition<Lease> acquisition = CombinedLease.acquisition(transport, names, fields(options), this::readGrant);
+        Acquisition<Lease> acquisition = CombinedLease.acquisition(state, names, fields(options), this::readGrant);
         return nesting.await(names, acquisition, options);
     }
 
@@ -340,7 +339,8 @@ public final class Fencepost implements AutoCloseable {
 
     private Grant readGrant(Reply reply) {
         Grant grant = Grant.parse(reply);
-        if (grant.endsWithService() && !hasWarnedOfServiceDeath.getAndSet(true)) {
+        // Nobody expects a store in memory to outlive its service.
+        if (grant.endsWithService() && !state.isInMemory && !hasWarnedOfServiceDeath.getAndSet(true)) {
             Log.warn("if the service dies, its store frees all locks before their holders notice; "
                     + "check fences at the resource, or use a store with TTLs");
         }
@@ -441,16 +441,7 @@ public final class Fencepost implements AutoCloseable {
             String store = url.equals("default") ? System.getenv().getOrDefault("FENCEPOST_STORE", url) : url;
             PrivateService service = PrivateService.join(new ServiceProcess.Settings(
                     Objects.toString(program, "fencepost"), store, namespace, takeover, metricGroups));
-            // A request that meets a dying service fails over to its successor.
-            Transport transport = new Transport(List.of(service, service));
-            transport.hasConnected = true;
-            transport.hasReplied = true;
-            Fencepost locks = new Fencepost(transport, service, label(), gson);
-            if (store.startsWith("memory:")) {
-                service.clock.clients.add(transport.activities);
-                locks.hasWarnedOfServiceDeath.set(true); // nobody expects such a store to outlive its service
-            }
-            return locks;
+            return new Fencepost(new ClientState(service, store), service, label(), gson);
         }
 
         /** Returns a client of the shared service. It connects at its first request, so the service may start later. */
@@ -463,7 +454,7 @@ public final class Fencepost implements AutoCloseable {
                     ? http
                     : HttpClient.newBuilder().connectTimeout(Duration.ofMillis(Transport.TIMEOUT_MS)).build();
             List<Service> services = urls.stream().<Service>map(url -> new SharedService(chosen, url, token)).toList();
-            return new Fencepost(new Transport(services), null, label(), gson);
+            return new Fencepost(new ClientState(services), null, label(), gson);
         }
 
         private String label() {

@@ -53,7 +53,7 @@ public class Lease implements AutoCloseable {
         this.releaseOperation = releaseOperation;
         this.identity = identity;
         this.watchdogs = watchdogs;
-        this.stopWork = () -> interrupt.request(endpoint.transport.clock);
+        this.stopWork = () -> interrupt.request(endpoint.state.clock);
     }
 
     /** Returns the name of the lock. */
@@ -120,14 +120,14 @@ public class Lease implements AutoCloseable {
         Consumer<LeaseLostException> callback = options.lossCallback();
         hasCallback = callback != null;
         isCheckedManually = options.checksManually();
-        Meter meter = endpoint.transport.meter;
+        Meter meter = endpoint.state.meter;
         if (meter != null) {
             watchdogs.forEach(watchdog -> holds.add(meter.begin(this, watchdog.lock(), watchdog.grant())));
         }
-        endpoint.transport.activities.leases.add(this);
+        endpoint.state.activities.leases.add(this);
         try {
             // A closing client releases its locks, which can hand one of them to its own waiting calls.
-            endpoint.transport.activities.checkOpen();
+            endpoint.state.activities.checkOpen();
             confirmOldGrants();
             AtomicInteger intact = new AtomicInteger(watchdogs.size());
             for (int place = 0; place < watchdogs.size(); place++) {
@@ -141,7 +141,7 @@ public class Lease implements AutoCloseable {
                         endOfThreadHold.complete(null);
                     }
                     if (callback != null) {
-                        endpoint.transport.clock.reportLoss(() -> callback.accept(loss));
+                        endpoint.state.clock.reportLoss(() -> callback.accept(loss));
                     } else if (!isCheckedManually) {
                         stopWork.run();
                     }
@@ -188,7 +188,7 @@ public class Lease implements AutoCloseable {
         Watchdog watchdog = watchdogs.get(0);
         synchronized (watchdog) { // it reports a loss within this monitor, so either it or this block calls `stop`
             boolean isLost = watchdog.poll() != null;
-            stopWork = () -> endpoint.transport.clock.reportLoss(stop);
+            stopWork = () -> endpoint.state.clock.reportLoss(stop);
             interrupt.withdraw();
             if (isLost && !hasCallback && !isCheckedManually) {
                 stopWork.run();
@@ -345,6 +345,6 @@ public class Lease implements AutoCloseable {
     }
 
     private void unlist() {
-        endpoint.transport.activities.leases.remove(this);
+        endpoint.state.activities.leases.remove(this);
     }
 }

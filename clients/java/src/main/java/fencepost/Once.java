@@ -11,7 +11,7 @@ import java.util.stream.BaseStream;
 
 /** The steps of {@link Fencepost#once}: ask for the key, and either return its result or do the work and keep that. */
 record Once(
-        Transport transport, JsonCodec codec, Function<Options, JsonObject> fields, Function<Reply, Grant> readGrant) {
+        ClientState state, JsonCodec codec, Function<Options, JsonObject> fields, Function<Reply, Grant> readGrant) {
 
     <T, E extends Exception> T run(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
@@ -49,7 +49,7 @@ record Once(
 
     private Acquisition.Result<Lease> begin(String key, Options options) throws InterruptedException {
         try {
-            Endpoint endpoint = new Endpoint(transport, "once", key);
+            Endpoint endpoint = new Endpoint(state, "once", key);
             Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
                     ? null // the work is already done, and the reply has its result
                     : new Lease(endpoint, readGrant.apply(reply), "leave", new JsonObject());

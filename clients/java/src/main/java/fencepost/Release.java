@@ -82,7 +82,7 @@ final class Release {
     /** Repeats the release while the lease and the JVM last. Unless {@code isReasonKnown}, logs the store's error. */
     private void repeatInBackground(boolean isLost, boolean isReasonKnown) {
         long limitMs = isRun ? Transport.STORE_TIMEOUT_MS : TIMEOUT_MS;
-        Background.schedule(BACKGROUND_PAUSE_MS, () -> endpoint.transport.releases.add(() -> {
+        Background.schedule(BACKGROUND_PAUSE_MS, () -> endpoint.state.releases.add(() -> {
             try {
                 endpoint.failOver(() -> endpoint.post(operation, fields, limitMs));
             } catch (UnavailableException error) {

@@ -24,14 +24,14 @@ public final class Testing {
     private final Transport transport;
     private final StoreClock clock;
 
-    Testing(Transport transport) {
-        transport.activities.checkOpen();
-        if (!transport.clock.clients.contains(transport.activities)) {
+    Testing(ClientState state) {
+        state.activities.checkOpen();
+        if (!state.isInMemory) {
             throw FencepostException.of("unsupported", "testing needs a store in memory, since other programs may "
                     + "rely on this one; call Fencepost.open(\"memory:tests\")");
         }
-        this.transport = transport;
-        this.clock = transport.clock;
+        this.transport = state.transport;
+        this.clock = state.clock;
     }
 
     /**

@@ -37,9 +37,9 @@ final class Ticks implements Job.Rounds<Run> {
 
     Job start() {
         Endpoint job = acquisition.endpoint();
-        job.transport.clock.timers.add(timer);
+        job.state.clock.timers.add(timer);
         try {
-            return Job.start(job.name(), job.transport.activities, this::askForNext, this);
+            return Job.start(job.name(), job.state.activities, this::askForNext, this);
         } catch (RuntimeException refused) {
             end();
             throw refused;
@@ -82,7 +82,7 @@ final class Ticks implements Job.Rounds<Run> {
 
     @Override
     public void end() {
-        acquisition.endpoint().transport.clock.timers.remove(timer);
+        acquisition.endpoint().state.clock.timers.remove(timer);
     }
 
     /** Returns a tick as soon as it may need this host. */

@@ -15,7 +15,7 @@ import java.net.http.HttpTimeoutException;
 import java.util.List;
 import javax.net.ssl.SSLException;
 
-/** Sends JSON to the services, and turns their errors into exceptions. It also holds one client's shared state. */
+/** Sends JSON to the services, and turns their errors into exceptions. */
 final class Transport {
     /** How long the service has for a reply, beyond the wait timeout. */
     static final long TIMEOUT_MS = 10_000;
@@ -31,12 +31,6 @@ final class Transport {
     private static final String PROBLEMS = "/problems/";
 
     final List<Service> services;
-    final Renewals renewals = new Renewals();
-    final ReleaseQueue releases = new ReleaseQueue();
-    final Activities activities = new Activities();
-    final StoreClock clock;
-    /** Null unless the service is private. */
-    final Meter meter;
     /** The index of the service that new calls try first. */
     volatile int preferred;
     /** Whether a service or a proxy has ever accepted a connection. Until then, the URL may be wrong. */
@@ -62,8 +56,6 @@ final class Transport {
             throw new InvalidRequestException("the list of URLs is empty; name at least one service");
         }
         this.services = services;
-        this.clock = services.get(0) instanceof PrivateService own ? own.clock : new StoreClock();
-        this.meter = services.get(0) instanceof PrivateService own ? own.meter : null;
     }
 
     Reply send(Service service, Request request) throws InterruptedException {

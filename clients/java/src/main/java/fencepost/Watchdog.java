@@ -70,7 +70,7 @@ final class Watchdog {
         }
         listener = onLoss;
         planRenewal();
-        endpoint.transport.renewals.add(this);
+        endpoint.state.renewals.add(this);
     }
 
     /** The renewals go on, but the holder no longer learns of a loss. */
@@ -84,7 +84,7 @@ final class Watchdog {
     synchronized void stop() {
         poll();
         listener = null;
-        endpoint.transport.renewals.remove(this);
+        endpoint.state.renewals.remove(this);
     }
 
     /** Ends the renewals, and reports that as a loss. */
@@ -150,7 +150,7 @@ final class Watchdog {
         } catch (InterruptedException interrupted) {
             recordFailure(new UnavailableException("unavailable", "the renewal was interrupted", interrupted));
         }
-        endpoint.transport.renewals.sweepWithin(pauseMs());
+        endpoint.state.renewals.sweepWithin(pauseMs());
     }
 
     synchronized void accept(Reply renewed) {
@@ -185,7 +185,7 @@ final class Watchdog {
     private void lose(LeaseLostException lost) {
         if (listener != null) {
             loss = lost;
-            endpoint.transport.renewals.remove(this);
+            endpoint.state.renewals.remove(this);
             listener.accept(lost);
             listener = null;
         }

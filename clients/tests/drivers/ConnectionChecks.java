@@ -57,6 +57,17 @@ final class ConnectionChecks {
         }
     }
 
+    /** The test's program reads so slowly that these requests take several TTLs, and it answers none of them. */
+    void backlog() throws Exception {
+        Lease lease = locks.lock("a", FOREVER.ttl(Duration.ofSeconds(9)).checkManually());
+        Options large = FOREVER.payload("x".repeat(100_000));
+        for (int caller = 0; caller < 200; caller++) {
+            Check.onAnotherThread(() -> locks.once("key", String.class, large, key -> ""));
+        }
+        Thread.sleep(10_000);
+        lease.check();
+    }
+
     /** The test allows one carrier. */
     void busyCarrier() throws Exception {
         try (Lease lease = locks.lock("a", FOREVER.ttl(Duration.ofSeconds(6)))) {

@@ -31,6 +31,25 @@ describe("Java's connection to a private service", { concurrency: 3, timeout: 18
 
   it("java: many threads get their own replies, also to requests that fill the socket", (test) => check(test, "crowd"));
 
+  it("java: r1: a renewal overtakes the large requests that wait for the socket", (test) => {
+    const grant = { owner: "a", remaining_ms: 9000, ends_with_service: false };
+    let unread = "";
+    return check(test, "backlog", {
+      async mock(socket, requests) {
+        // The head of a request can be split between two reads.
+        unread = (unread + requests).replace(/(\d+) POST \S+\/(take|renew)\S* \d+\n/g, (_head, id, operation) => {
+          const body = JSON.stringify(operation === "take" ? grant : { leases: [grant] });
+          socket.write(`${id} 200 ${body.length}\n${body}`);
+          return "";
+        });
+        unread = unread.slice(-100);
+        socket.pause();
+        await sleep(requests.length / 1000);
+        socket.resume();
+      },
+    });
+  });
+
   it("java: a client outlasts the removal of the socket", (test) => check(test, "removedSocket"));
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";

@@ -27,6 +27,7 @@ import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.locks.LockSupport;
+import java.util.function.Predicate;
 
 // # Design
 //
@@ -56,6 +57,8 @@ final class PrivateConnection {
     private final Map<Long, Call> open = new LinkedHashMap<>();
     /** Each caller has at most one request here, and takes it back when it gives up. */
     private final Queue<ByteBuffer> unsent = new ConcurrentLinkedQueue<>();
+    /** These go first, so that large requests cost no holder its lease (R1). */
+    private final Queue<ByteBuffer> unsentRenewals = new ConcurrentLinkedQueue<>();
     /** Only the thread that has set this uses {@link #output}. */
     private final AtomicBoolean isWriting = new AtomicBoolean();
     /** Only the thread that has set this uses {@link #input} and the selector. */
@@ -113,9 +116,10 @@ final class PrivateConnection {
         byte[] head = (id + method + request.path() + " " + content.length + "\n").getBytes(US_ASCII);
         ByteBuffer frame = ByteBuffer.allocate(head.length + content.length).put(head).put(content).flip();
         Call call = new Call(id, frame, request.timeoutMs());
+        Queue<ByteBuffer> queue = request.path().equals(RenewalBatch.PATH) ? unsentRenewals : unsent;
         synchronized (open) {
             open.put(id, call);
-            unsent.add(frame); // before anybody can cancel it
+            queue.add(frame); // before anybody can cancel it
         }
         write();
         return call;
@@ -163,7 +167,8 @@ final class PrivateConnection {
 
     /** Ends a request whose reply nobody will wait for. */
     void abandon(Call call) {
-        if (!unsent.removeIf(frame -> frame == call.frame)) {
+        Predicate<ByteBuffer> isOwn = frame -> frame == call.frame;
+        if (!unsentRenewals.removeIf(isOwn) && !unsent.removeIf(isOwn)) {
             cancel(call.id);
         }
         synchronized (open) {
@@ -185,6 +190,7 @@ final class PrivateConnection {
         Selector selector = key.selector();
         try (channel; selector) {
             unsent.clear();
+            unsentRenewals.clear();
         } catch (IOException error) {
             Log.warn("cannot close the connection to the private service", error);
         }
@@ -244,7 +250,7 @@ final class PrivateConnection {
 
     /** Never blocks. If another thread is writing, that thread also writes what has been added meanwhile. */
     private void write() {
-        while ((isFull || !unsent.isEmpty()) && isWriting.compareAndSet(false, true)) {
+        while ((isFull || hasUnsent()) && isWriting.compareAndSet(false, true)) {
             boolean wasFull = isFull;
             try {
                 if (!output.hasRemaining()) {
@@ -267,13 +273,23 @@ final class PrivateConnection {
         }
     }
 
+    private boolean hasUnsent() {
+        return !unsentRenewals.isEmpty() || !unsent.isEmpty();
+    }
+
+    private ByteBuffer pollUnsent() {
+        ByteBuffer renewal = unsentRenewals.poll();
+        return renewal != null ? renewal : unsent.poll();
+    }
+
+    /** Takes no further frame once it has a full buffer, so that little is ever ahead of a renewal. */
     private ByteBuffer takeUnsent() {
-        ByteBuffer first = unsent.poll();
-        if (first == null || unsent.isEmpty()) {
+        ByteBuffer first = pollUnsent();
+        if (first == null || !hasUnsent()) {
             return first == null ? output : first;
         }
         ByteArrayOutputStream all = new ByteArrayOutputStream();
-        for (ByteBuffer frame = first; frame != null; frame = all.size() < BUFFER_BYTES ? unsent.poll() : null) {
+        for (ByteBuffer frame = first; frame != null; frame = all.size() < BUFFER_BYTES ? pollUnsent() : null) {
             all.writeBytes(frame.array());
         }
         return ByteBuffer.wrap(all.toByteArray());

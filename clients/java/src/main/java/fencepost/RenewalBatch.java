@@ -12,6 +12,8 @@ import java.util.List;
 
 /** One request that renews many leases. Each of them has an outcome of its own in the reply. */
 final class RenewalBatch {
+    static final String PATH = "leases/renew";
+
     /** The service's limit. */
     private static final int MAX_NAMES = 1000;
     /** A proxy that lets the largest result of {@code once} pass also accepts such a batch. */
@@ -104,7 +106,7 @@ final class RenewalBatch {
         fields.addProperty("within", withinMs() + "ms");
         fields.add("leases", leases);
 
-        Request request = new Request("leases/renew", null, fields, timeoutMs, null);
+        Request request = new Request(PATH, null, fields, timeoutMs, null);
         Reply reply = transport.send(transport.services.get(serviceIndex), request);
         if (reply.body().get("leases") instanceof JsonArray outcomes && outcomes.size() == leases.size()) {
             return reply;

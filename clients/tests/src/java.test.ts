@@ -56,12 +56,23 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   }
 
   it("java: fenced reads afresh under open-in-view, and reports Spring's callbacks and rollbacks truly", async (test) => {
-    const { url, query, spring } = await setUpSpring(test);
-    await query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
-    await fenceTable(url, "orders", { lock: "orders/{id}" });
+    const { spring } = await setUpOrders(test);
     const { stderr } = await spring(["fenced", "Jpa", "OrderRepository", "FencedChecks"]);
     assert.match(stderr, /has committed, but a callback/);
   });
+
+  const connectionChecks = {
+    endings: "fenced commits nothing once its work has tried to end the transaction",
+    sharedConnection: "fenced refuses a shared connection whose transaction holds a transaction lock",
+  };
+  for (const [check, promise] of Object.entries(connectionChecks)) {
+    for (const [layer, classes] of Object.entries({ JDBC: "classes:lib/*", Spring: "classes:lib/*:spring/*" })) {
+      it(`java: with ${layer}, ${promise}`, async (test) => {
+        const { url, java } = await setUpOrders(test);
+        await java(["-cp", classes, "FencedConnectionChecks", check], { DATABASE_URL: url });
+      });
+    }
+  }
 
   it("java: the manual's payment charges once for each customer and key, also after a crash", async (test) => {
     const { servers, store, spring } = await setUpSpring(test);
@@ -202,5 +213,12 @@ async function setUpSpring(test: TestContext, program = "java") {
     CREATE TABLE payments (key text PRIMARY KEY, receipt text);
     CREATE TABLE cleaned (running int)`);
   const spring = (args: string[], variables = {}) => java([...SPRING, ...args], { DATABASE_URL: url, ...variables });
-  return { servers, store, url, query, spring };
+  return { servers, store, url, query, java, spring };
+}
+
+async function setUpOrders(test: TestContext) {
+  const world = await setUpSpring(test);
+  await world.query("CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1001, 100)");
+  await fenceTable(world.url, "orders", { lock: "orders/{id}" });
+  return world;
 }

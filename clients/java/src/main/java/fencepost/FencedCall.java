@@ -133,13 +133,15 @@ final class FencedCall {
             if (Thread.interrupted()) {
                 throw new InterruptedException();
             }
-            T result = work.run(connection);
+            WorkConnection guarded = new WorkConnection(connection);
+            T result = guarded.run(work);
             if (result instanceof Future<?> future ? !future.isDone() : result instanceof CompletionStage) {
                 throw new InvalidRequestException("the fenced work has returned a future, which would run outside the "
                         + "transaction, so nothing was committed; do all the work on the calling thread");
             }
 
             transaction.commit(() -> {
+                guarded.check();
                 endWork(connection, fences);
                 boolean isProven = true;
                 for (NamedRow row : named) {

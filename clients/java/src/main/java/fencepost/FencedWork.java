@@ -6,6 +6,10 @@ import java.sql.SQLException;
 /** The work of a fenced transaction, which returns a {@code T} or throws an {@code E}. */
 @FunctionalInterface
 public interface FencedWork<T, E extends Exception> {
-    /** Does the work on this connection, and leaves it open. In Spring, your templates and repositories use it too. */
+    /**
+     * Does the work on this connection. In Spring, your templates and repositories use the same transaction. To roll it
+     * back, throw an exception, because {@code commit}, {@code close}, {@code setAutoCommit(true)} and a
+     * {@code rollback} without a savepoint are refused, and make the call fail with the code {@code aborted}.
+     */
     T run(Connection transaction) throws E, SQLException, InterruptedException;
 }

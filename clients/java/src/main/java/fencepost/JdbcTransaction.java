@@ -7,7 +7,9 @@ import javax.sql.DataSource;
 
 /** A transaction on a connection of its own from the user's pool. */
 final class JdbcTransaction implements Transaction {
-    private static final String HAS_WRITTEN = "SELECT pg_catalog.txid_current_if_assigned() AS transaction";
+    private static final String HAS_WRITTEN = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT NULL";
+    private static final String HOLDS_LOCK = "SELECT 1 FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) "
+            + "'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()";
 
     private final Connection connection;
     private final boolean wasAutoCommit;
@@ -70,12 +72,14 @@ final class JdbcTransaction implements Transaction {
     }
 
     /**
-     * A pool without auto-commit can leave a transaction open when it sets up a connection. But one that has written is
-     * the user's, whose DataSource shares a connection.
+     * A pool without auto-commit can leave a transaction open when it sets up a connection. But one that has written or
+     * holds a transaction lock is the user's, whose DataSource shares a connection.
      */
     private static void endPoolsTransaction(Connection connection) throws SQLException {
         try {
-            if (Jdbc.query(connection, HAS_WRITTEN, List.of()).get(0).get("transaction") != null) {
+            // Without a transaction, any advisory lock is the session's. And pg_locks is slow on a busy server.
+            String isUsers = hasBegun(connection) ? HAS_WRITTEN + " UNION ALL " + HOLDS_LOCK : HAS_WRITTEN;
+            if (!Jdbc.query(connection, isUsers, List.of()).isEmpty()) {
                 throw insideTransaction();
             }
         } catch (SQLException error) {
@@ -85,5 +89,15 @@ final class JdbcTransaction implements Transaction {
             throw error;
         }
         connection.commit();
+    }
+
+    /** Any query would begin a transaction itself, so this makes a call that JDBC forbids during one. */
+    private static boolean hasBegun(Connection connection) {
+        try {
+            connection.setReadOnly(connection.isReadOnly());
+            return false;
+        } catch (SQLException | RuntimeException refused) { // a proxy may have wrapped it
+            return true;
+        }
     }
 }

@@ -1,0 +1,130 @@
+import fencepost.FencedRow;
+import fencepost.FencedWork;
+import fencepost.Fencepost;
+import fencepost.FencepostException;
+import fencepost.InvalidRequestException;
+import fencepost.Options;
+import fencepost.TransactionLock;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.InvocationTargetException;
+import java.lang.reflect.Proxy;
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.sql.Savepoint;
+import java.util.List;
+import javax.sql.DataSource;
+import org.postgresql.PGConnection;
+import org.postgresql.ds.PGSimpleDataSource;
+
+/** Who may end a transaction on the connection of fenced. The table {@code cleaned} is not strict. */
+final class FencedConnectionChecks {
+    private static final List<FencedRow> ROWS = List.of(FencedRow.of("orders/1001", "orders").key("id", 1001));
+
+    private final PGSimpleDataSource pool = new PGSimpleDataSource();
+    private final Fencepost locks;
+
+    private interface Use {
+        void of(Connection connection) throws SQLException;
+    }
+
+    private FencedConnectionChecks(Fencepost locks) {
+        this.locks = locks;
+        pool.setUrl("jdbc:" + System.getenv("DATABASE_URL"));
+    }
+
+    public static void main(String[] args) throws ReflectiveOperationException {
+        Check.runMethod(FencedConnectionChecks::new, args);
+    }
+
+    void endings() throws Exception {
+        abortsAndCommitsNothing(db -> {
+            db.rollback();
+            write(db);
+            db.commit();
+            return null;
+        });
+        List<Use> endings = List.of(Connection::rollback, Connection::commit, Connection::close,
+                db -> db.setAutoCommit(true), db -> db.unwrap(Connection.class).rollback());
+        for (Use ending : endings) {
+            abortsAndCommitsNothing(db -> {
+                write(db);
+                Check.fails(SQLException.class, () -> ending.of(db));
+                return write(db);
+            });
+        }
+        abortsAndCommitsNothing(db -> {
+            Check.fails(SQLException.class, db::rollback);
+            throw new IllegalStateException("the work's own error");
+        });
+
+        locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
+            db.setAutoCommit(false);
+            Savepoint savepoint = db.setSavepoint();
+            write(db);
+            db.rollback(savepoint);
+            Check.that(db.unwrap(PGConnection.class).getBackendPID() > 0 && db.equals(db), "it is no usual connection");
+            return write(db);
+        });
+        Check.equal(committedWrites(), 1);
+    }
+
+    void sharedConnection() throws Exception {
+        TransactionLock lock = TransactionLock.of("a");
+        Connection connection = pool.getConnection();
+        DataSource shared = sharing(connection);
+        connection.setAutoCommit(false);
+
+        lock.take(connection, Options.tryOnce());
+        Check.fails(InvalidRequestException.class, () -> locks.fenced(shared, ROWS, Options.tryOnce(), this::write));
+        Connection rival = pool.getConnection();
+        rival.setAutoCommit(false);
+        Check.equal(Check.fails(FencepostException.class, () -> lock.take(rival, Options.tryOnce())).code(), "busy");
+        connection.commit();
+
+        // Neither what a pool sends to set up a connection, nor a lock of the session, is lost by a commit.
+        connection.createStatement().execute("SELECT 1");
+        locks.fenced(shared, ROWS, Options.tryOnce(), this::write);
+        connection.createStatement().execute("SELECT pg_advisory_lock(7)");
+        connection.commit();
+        locks.fenced(shared, ROWS, Options.tryOnce(), this::write);
+        Check.equal(committedWrites(), 2);
+    }
+
+    private void abortsAndCommitsNothing(FencedWork<?, RuntimeException> work) throws SQLException {
+        Check.Step call = () -> locks.fenced(pool, ROWS, Options.tryOnce(), work);
+        String code = Check.fails(FencepostException.class, call).code();
+        Check.equal(committedWrites(), 0);
+        Check.equal(code, "aborted");
+    }
+
+    private int write(Connection db) throws SQLException {
+        return db.createStatement().executeUpdate("INSERT INTO cleaned VALUES (1)");
+    }
+
+    private int committedWrites() throws SQLException {
+        try (Connection other = pool.getConnection()) {
+            ResultSet count = other.createStatement().executeQuery("SELECT count(*) FROM cleaned");
+            count.next();
+            return count.getInt(1);
+        }
+    }
+
+    @SuppressWarnings("serial")
+    private static DataSource sharing(Connection connection) {
+        InvocationHandler ignoreClose = (self, method, arguments) -> {
+            try {
+                return method.getName().equals("close") ? null : method.invoke(connection, arguments);
+            } catch (InvocationTargetException thrown) {
+                throw thrown.getCause();
+            }
+        };
+        Class<?>[] types = {Connection.class};
+        return new PGSimpleDataSource() {
+            @Override
+            public Connection getConnection() {
+                return (Connection) Proxy.newProxyInstance(Check.class.getClassLoader(), types, ignoreClose);
+            }
+        };
+    }
+}

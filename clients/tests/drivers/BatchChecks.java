@@ -42,6 +42,35 @@ final class BatchChecks {
         Check.that(added <= 12, "the stall has needed " + added + " more threads");
     }
 
+    /** The test counts the requests. */
+    void thousandLocks() throws Exception {
+        try (Several all = locks.several(names("a", 1000), FOREVER.ttl(Duration.ofMinutes(10)))) {
+            Check.that(all.fence("a-999") > 0, "the last lock has no fence");
+        }
+    }
+
+    /** Readers take their locks one by one, so each has a release of its own. */
+    void stalledReleases() throws Exception {
+        ProcessHandle service = ProcessHandle.current().children().findFirst().orElseThrow();
+        Several all = locks.several(names("a", 1000), FOREVER.shared().ttl(Duration.ofMinutes(10)));
+        ThreadMXBean threads = ManagementFactory.getThreadMXBean();
+        int before = threads.getThreadCount();
+        threads.resetPeakThreadCount();
+
+        Check.signal("STOP", service);
+        long began = System.nanoTime();
+        try {
+            all.close();
+        } finally {
+            Check.signal("CONT", service);
+        }
+        Duration took = Duration.ofNanos(System.nanoTime() - began);
+        int added = threads.getPeakThreadCount() - before;
+        Check.that(added <= 40, "the releases have needed " + added + " more threads");
+        Check.that(took.toSeconds() < 15, "close has waited for each release in turn: " + took);
+        Check.eventually(() -> Check.cli("--json ls").strip().equals("[]"));
+    }
+
     /** The test drops the reply to the first renewal, for which the client waits 10 s. */
     void hangingBatch() throws Exception {
         List<Lease> hung = lockEach(names("hung", 100), FOREVER.ttl(Duration.ofSeconds(36)));

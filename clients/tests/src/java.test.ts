@@ -32,7 +32,25 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     await java(["BatchChecks", "hangingBatch", (await relay(test, await servers.service(store), drop)).url, TOKEN]);
   });
 
+  it("java: several takes 1,000 free locks in one request", async (test) => {
+    const { servers, store, java } = await setUp(test);
+    const paths: string[] = [];
+    const { url } = await relay(
+      test,
+      await servers.service(store),
+      (_request, reply, socket) => socket.write(reply),
+      (request) => {
+        paths.push(...(/^POST (\S+\/take)/.exec(request)?.slice(1) ?? []));
+        return request;
+      },
+    );
+    await java(["BatchChecks", "thousandLocks", url, TOKEN]);
+    assert.deepEqual(paths, ["/v1/leases/take"]);
+  });
+
   const batchChecks = {
+    stalledReleases:
+      "several releases 1,000 single locks with a few threads, and waits only once for a stalled service",
     largeBatches: "renewals stay within the limits of a request, and a loss in a batch costs no other lease",
     blockingCallbacks: "callbacks that block delay no other report of a loss",
     several: "several names the lock that was busy, and also takes locks as a reader",

@@ -157,7 +157,7 @@ public final class Fencepost implements AutoCloseable {
      * @throws LeaseLostException if the client lost one of the locks while it waited for another
      */
     public Several several(Collection<String> names, Options options) throws InterruptedException {
-        return Several.take(this, names, options);
+        return Several.take(this, state.transport, names, options);
     }
 
     /**

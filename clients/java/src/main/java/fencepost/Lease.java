@@ -283,13 +283,22 @@ public class Lease implements AutoCloseable {
 
     /** Stops the renewals, releases the lock, and returns the loss or null. Further calls only return null. */
     LeaseLostException end() {
+        return stop() ? releaseStopped(poll()) : null;
+    }
+
+    /** The first step of {@link #end}, which sends nothing. Returns false if the lease has already ended. */
+    boolean stop() {
         if (released.getAndSet(true)) {
-            return null;
+            return false;
         }
         endOfThreadHold.complete(null);
         watchdogs.forEach(Watchdog::stop);
         interrupt.withdraw();
-        LeaseLostException loss = poll();
+        return true;
+    }
+
+    /** The second step of {@link #end}. {@code loss} is the one that was known at the first, or null. */
+    LeaseLostException releaseStopped(LeaseLostException loss) {
         try {
             release(loss != null && remainingMs() == 0);
         } catch (LeaseLostException error) {
@@ -318,7 +327,7 @@ public class Lease implements AutoCloseable {
     }
 
     /** Returns the loss of any of its locks, or null. */
-    private LeaseLostException poll() {
+    LeaseLostException poll() {
         for (Watchdog watchdog : watchdogs) {
             LeaseLostException loss = watchdog.poll();
             if (loss != null) {

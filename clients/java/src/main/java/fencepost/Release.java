@@ -36,8 +36,7 @@ final class Release {
     }
 
     void send(boolean isLost) {
-        Stopwatch sinceGaveUp = endpoint.transport.sinceReleaseGaveUp;
-        boolean isShort = !isRun && sinceGaveUp != null && sinceGaveUp.elapsedMs() < RECENTLY_MS;
+        boolean isShort = !isRun && hasGivenUpRecently(endpoint.transport);
         boolean isWorthRepeating = isRun || !isLost;
         attemptTimeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
         try {
@@ -65,8 +64,18 @@ final class Release {
         }
     }
 
+    /** Returns how long the release of a lock can keep its caller waiting, including its last attempt. */
+    static long longestWaitMs(Transport transport) {
+        return (hasGivenUpRecently(transport) ? 0 : TIMEOUT_MS) + SHORT_TIMEOUT_MS;
+    }
+
     static void warnOfFailure(String name, FencepostException error) {
         Log.warn(name + " may stay locked until its TTL is over: " + error.getMessage());
+    }
+
+    private static boolean hasGivenUpRecently(Transport transport) {
+        Stopwatch sinceGaveUp = transport.sinceReleaseGaveUp;
+        return sinceGaveUp != null && sinceGaveUp.elapsedMs() < RECENTLY_MS;
     }
 
     private Reply attempt() throws InterruptedException {

@@ -3,7 +3,7 @@ package fencepost;
 import java.util.ArrayDeque;
 import java.util.Queue;
 
-/** Lets the repeats of one client's failed releases take turns, so that an outage needs only a few threads. */
+/** Lets many releases take turns, such as the repeats of failed ones, so that an outage needs only a few threads. */
 final class ReleaseQueue {
     /** Enough for 3,000 releases a second from a store at a distance of 5 ms. */
     private static final int MAX_THREADS = 16;

@@ -3,14 +3,15 @@ package fencepost;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.JsonObject;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CopyOnWriteArrayList;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Consumer;
 
 /**
@@ -28,6 +29,7 @@ public final class Several implements AutoCloseable {
     private static final Comparator<String> BY_BYTES =
             Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
 
+    private final Transport transport;
     private final List<String> names;
     private final Options options;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
@@ -40,19 +42,21 @@ public final class Several implements AutoCloseable {
     private boolean reportsLoss = true;
     private boolean hasInterrupted;
 
-    private Several(Collection<String> names, Options options) {
+    private Several(Transport transport, Collection<String> names, Options options) {
         if (names.isEmpty() || names.size() > MAX_NAMES) {
             throw new InvalidRequestException("several takes 1 to " + MAX_NAMES + " names, but got " + names.size());
         }
         if (new HashSet<>(names).size() < names.size()) {
             throw new InvalidRequestException("the list names a lock twice; name each lock once");
         }
+        this.transport = transport;
         this.names = names.stream().sorted(BY_BYTES).toList();
         this.options = options;
     }
 
-    static Several take(Fencepost locks, Collection<String> names, Options options) throws InterruptedException {
-        Several several = new Several(names, options);
+    static Several take(Fencepost locks, Transport transport, Collection<String> names, Options options)
+            throws InterruptedException {
+        Several several = new Several(transport, names, options);
         Options each = options.onLoss(several::reportLoss);
         try {
             several.takeAll(locks, each);
@@ -173,7 +177,7 @@ public final class Several implements AutoCloseable {
         return hasInterrupted;
     }
 
-    /** Releases the locks at the same time, since each release can wait for its timeout. Returns a loss or null. */
+    /** Releases the locks, and returns a loss or null. */
     LeaseLostException end() {
         synchronized (this) {
             reportsLoss = false;
@@ -182,16 +186,33 @@ public final class Several implements AutoCloseable {
                 Thread.interrupted();
             }
         }
-        if (leases.size() == 1) {
-            return leases.get(0).end();
+        return leases.size() == 1 ? leases.get(0).end() : endEach();
+    }
+
+    /** Waits only as long as for one release, since a stalled service would otherwise add up their timeouts. */
+    private LeaseLostException endEach() {
+        AtomicReference<LeaseLostException> firstLoss = new AtomicReference<>();
+        CountDownLatch pending = new CountDownLatch(leases.size());
+        ReleaseQueue queue = new ReleaseQueue();
+        for (Lease lease : leases) {
+            if (!lease.stop()) {
+                pending.countDown();
+                continue;
+            }
+            LeaseLostException known = lease.poll(); // now, since a lease that runs out in the queue is no loss
+            firstLoss.compareAndSet(null, known);
+            queue.add(() -> {
+                try {
+                    firstLoss.compareAndSet(null, lease.releaseStopped(known));
+                } finally {
+                    pending.countDown();
+                }
+            });
         }
-        List<CompletableFuture<LeaseLostException>> releases = new ArrayList<>();
-        leases.forEach(lease -> releases.add(CompletableFuture.supplyAsync(lease::end, Background::execute)));
-        LeaseLostException first = null;
-        for (CompletableFuture<LeaseLostException> release : releases) {
-            LeaseLostException loss = release.join();
-            first = first != null ? first : loss;
-        }
-        return first;
+
+        Stopwatch began = new Stopwatch();
+        long limitMs = Release.longestWaitMs(transport);
+        Uninterruptibly.call(() -> pending.await(limitMs - began.elapsedMs(), TimeUnit.MILLISECONDS));
+        return firstLoss.get();
     }
 }

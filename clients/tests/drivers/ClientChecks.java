@@ -386,6 +386,23 @@ final class ClientChecks {
         }
     }
 
+    /** A search for a missing class takes about as long as a lock. */
+    void withoutSpring() throws Exception {
+        List<String> searches = new ArrayList<>();
+        Thread.currentThread().setContextClassLoader(new ClassLoader() {
+            @Override
+            protected Class<?> findClass(String name) throws ClassNotFoundException {
+                searches.add(name);
+                return super.findClass(name);
+            }
+        });
+        for (int turn = 0; turn < 3; turn++) {
+            locks.withLock("a", FOREVER, lease -> 0);
+            locks.lock("a", FOREVER).close();
+        }
+        Check.equal(searches.stream().filter(name -> name.contains("spring")).count(), 1L);
+    }
+
     void closePaused() throws Exception {
         Check.signal("STOP", ProcessHandle.current().children().findFirst().orElseThrow());
         locks.close();

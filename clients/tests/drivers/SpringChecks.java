@@ -110,6 +110,14 @@ final class SpringChecks {
         context.getBean(FencedChecks.class).run();
     }
 
+    void refusals() throws Exception {
+        context.getBean(OpenTransactionChecks.class).refusals();
+    }
+
+    void rightUses() throws Exception {
+        context.getBean(OpenTransactionChecks.class).rightUses();
+    }
+
     void crashAfterPayment() throws Exception {
         Database.crashesAfterPayment = true;
         pay("ann", "1", "book");

@@ -92,6 +92,16 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     }
   }
 
+  const transactionChecks = {
+    refusals: "a lock or once that would end before Spring's commit is refused, and its writes are rolled back",
+    rightUses: "locks are allowed in Spring's tests, read-only transactions and callbacks, and with inTransaction",
+  };
+  for (const [check, promise] of Object.entries(transactionChecks)) {
+    it(`java: ${promise}`, async (test) => {
+      await (await setUpSpring(test)).spring([check, "OpenTransactionChecks"]);
+    });
+  }
+
   it("java: the manual's payment charges once for each customer and key, also after a crash", async (test) => {
     const { servers, store, spring } = await setUpSpring(test);
     await assert.rejects(spring(["crashAfterPayment"]), { code: 9 });
@@ -195,6 +205,10 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     const { java } = await setUp(test);
     assert.match((await java(["ClientChecks", "umlaut"], { LC_ALL: "C" })).stdout, /LC_ALL=C.UTF-8/);
     assert.equal((await java(["ClientChecks", "umlaut"], { LC_ALL: "C.UTF-8" })).stdout, "intact");
+  });
+
+  it("java: a program without Spring looks for it only once", async (test) => {
+    await (await setUp(test)).java(["ClientChecks", "withoutSpring"]);
   });
 
   it("java: the manual's short examples run with only a store", async (test) => {

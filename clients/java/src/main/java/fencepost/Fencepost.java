@@ -118,9 +118,10 @@ public final class Fencepost implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted; the client leaves the queue and releases a late grant
      */
     public Lease lock(String name, Options options) throws InterruptedException {
-        Endpoint endpoint = new Endpoint(state, "locks", name);
-        Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());
-        return nesting.await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
+        TransactionCheck transaction = TransactionCheck.begin(name, options);
+        Lease lease = lockOne(name, options);
+        lease.transaction = transaction;
+        return lease;
     }
 
     /** Returns the lock with this name as a re-entrant {@link java.util.concurrent.locks.Lock}, without taking it. */
@@ -143,10 +144,12 @@ public final class Fencepost implements AutoCloseable {
      * @throws BusyException if the wait timeout has expired
      * @throws LeaseLostException if the lease was lost before the work ended, unless you have set
      *     {@link Options#checkManually}; what the work threw is its cause
+     * @throws InvalidRequestException inside a transaction of Spring, unless you set {@link Options#inTransaction}
      */
     public <T, E extends Exception> T withLock(String name, Options options, Work<T, E> work)
             throws E, InterruptedException {
-        return lock(name, options).run(work);
+        TransactionCheck.beforeWithLock(name, options);
+        return lockOne(name, options).run(work);
     }
 
     /**
@@ -227,6 +230,7 @@ public final class Fencepost implements AutoCloseable {
      * @throws FencepostException with the code {@code other-payload} if the key was used with another
      *     {@link Options#payload}; in a web service, answer with its {@link FencepostException#httpStatus}
      * @throws BusyException if another caller was still doing the work when the wait timeout expired
+     * @throws InvalidRequestException inside a transaction of Spring, unless you set {@link Options#inTransaction}
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
@@ -315,6 +319,13 @@ public final class Fencepost implements AutoCloseable {
             state.clock.clients.remove(state.activities);
             ownService.leave(isIdle);
         }
+    }
+
+    /** Like {@link #lock}, for a caller that checks Spring's transaction itself. */
+    Lease lockOne(String name, Options options) throws InterruptedException {
+        Endpoint endpoint = new Endpoint(state, "locks", name);
+        Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());
+        return nesting.await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
     }
 
     /** Takes the locks for {@link #several} in one request. */

@@ -24,6 +24,7 @@ public class Lease implements AutoCloseable {
     final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
     /** Whether a job's task is inside a {@link FencepostLock} on this lease, and so relies on it. */
     volatile boolean isEnteredByTask;
+    volatile TransactionCheck transaction = TransactionCheck.NONE;
 
     private final Endpoint endpoint;
     private final Grant grant;
@@ -106,6 +107,8 @@ public class Lease implements AutoCloseable {
      *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
      *     {@link Options#checkManually}, that is only logged
+     * @throws InvalidRequestException after the release, if the transaction of Spring that took the lock has yet to
+     *     commit, unless you have set {@link Options#inTransaction}
      */
     @Override
     public void close() {
@@ -113,6 +116,7 @@ public class Lease implements AutoCloseable {
         if (loss != null) {
             throw loss;
         }
+        transaction.afterRelease();
     }
 
     /** Starts the renewals, and reports a loss as the options say. If this throws, it has released the lock. */

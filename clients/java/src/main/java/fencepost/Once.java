@@ -16,6 +16,7 @@ record Once(
     <T, E extends Exception> T run(String key, Class<T> type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         options.refuseManualCheck("once");
+        TransactionCheck.beforeOnce(key, options);
         codec.checkType(type); // before the work has had its effect
         // Otherwise the key would count as done, although the work has not run yet, and may still fail.
         if (type == Future.class || type == CompletionStage.class) {

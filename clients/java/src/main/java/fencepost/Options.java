@@ -32,7 +32,7 @@ public final class Options {
     private final Object payload;
 
     /** The options that only the client reads. */
-    private enum Flag { CHECK_MANUALLY, SUCCEED_AFTER_STOP }
+    private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP }
 
     private Options(JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, Set<Flag> flags,
             Object payload) {
@@ -95,6 +95,15 @@ public final class Options {
      */
     public Options checkManually() {
         return with(Flag.CHECK_MANUALLY);
+    }
+
+    /**
+     * Lets a lock or {@code once} end inside a transaction of Spring, which the client otherwise refuses, because the
+     * next holder would read the rows before the commit. Set it if the lock protects none of that transaction's rows,
+     * as with a lock around a file, an API call or a {@code REQUIRES_NEW} method.
+     */
+    public Options inTransaction() {
+        return with(Flag.IN_TRANSACTION);
     }
 
     /** Takes the lock as a reader. Any number of readers can hold it together, and a writer waits for all of them. */
@@ -187,6 +196,10 @@ public final class Options {
 
     boolean checksManually() {
         return flags.contains(Flag.CHECK_MANUALLY);
+    }
+
+    boolean mayEndInTransaction() {
+        return flags.contains(Flag.IN_TRANSACTION);
     }
 
     /** For the calls that act on a loss themselves: they repeat the work, or campaign again. */

@@ -32,6 +32,7 @@ public final class Several implements AutoCloseable {
     private final Transport transport;
     private final List<String> names;
     private final Options options;
+    private final TransactionCheck transaction;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
     private final Thread holder = Thread.currentThread();
 
@@ -52,6 +53,7 @@ public final class Several implements AutoCloseable {
         this.transport = transport;
         this.names = names.stream().sorted(BY_BYTES).toList();
         this.options = options;
+        this.transaction = TransactionCheck.begin(this.names.get(0), options);
     }
 
     static Several take(Fencepost locks, Transport transport, Collection<String> names, Options options)
@@ -103,7 +105,7 @@ public final class Several implements AutoCloseable {
         leases.forEach(Lease::check);
     }
 
-    /** Releases all the locks, and then reports an earlier loss of any of them as {@link Lease#close} does. */
+    /** Releases all the locks, and then reports a loss or an open transaction as {@link Lease#close} does. */
     @Override
     public void close() {
         LeaseLostException loss = end();
@@ -112,6 +114,7 @@ public final class Several implements AutoCloseable {
         } else if (loss != null) {
             throw loss;
         }
+        transaction.afterRelease();
     }
 
     /** Renews all the leases now, and so throws a {@link LeaseLostException} unless the store still has them. */
@@ -147,7 +150,7 @@ public final class Several implements AutoCloseable {
     private void takeOneByOne(Fencepost locks, Options first, Stopwatch began) throws InterruptedException {
         Options each = first;
         for (String name : names) {
-            leases.add(locks.lock(name, each));
+            leases.add(locks.lockOne(name, each));
             if (options.waitMs() != Long.MAX_VALUE) {
                 long leftMs = options.waitMs() - began.elapsedMs();
                 each = each.withWaitMs(leftMs < MIN_WAIT_MS ? 0 : leftMs);

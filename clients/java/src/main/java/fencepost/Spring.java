@@ -4,6 +4,9 @@ import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.Arrays;
+import java.util.Collections;
+import java.util.Set;
+import java.util.WeakHashMap;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 
@@ -18,6 +21,14 @@ final class Spring {
     static final String THREAD = "transaction.support.TransactionSynchronizationManager";
     static final String CONNECTIONS = "jdbc.datasource.DataSourceUtils";
     private static final String JDBC_MANAGER = "jdbc.datasource.DataSourceTransactionManager";
+    private static final String TEST = "test.context.transaction.TestTransaction";
+    private static final String CALLBACKS = "org.springframework.transaction.support.TransactionSynchronizationUtils";
+    private static final Set<String> COMPLETION_STEPS =
+            Set.of("triggerBeforeCompletion", "invokeAfterCommit", "invokeAfterCompletion");
+
+    // A failed search reads the whole class path, so these remember its loader, but don't keep that alive.
+    private static final Set<ClassLoader> WITHOUT_TRANSACTIONS = newWeakSet();
+    private static final Set<ClassLoader> WITHOUT_JDBC = newWeakSet();
 
     private final ClassLoader loader;
 
@@ -25,22 +36,35 @@ final class Spring {
         this.loader = loader;
     }
 
-    /** Returns null if the program has no Spring JDBC. {@code user} is one of its objects. */
+    /** Returns null if the program lacks Spring's transactions. {@code user} is one of its objects. */
     static Spring find(Object user) {
-        ClassLoader context = Thread.currentThread().getContextClassLoader();
-        for (ClassLoader loader : Arrays.asList(user.getClass().getClassLoader(), context)) {
-            try {
-                Class.forName("org.springframework." + JDBC_MANAGER, false, loader);
-                return new Spring(loader);
-            } catch (ClassNotFoundException | NoClassDefFoundError absent) {
-                // The next loader may have it.
-            }
-        }
-        return null;
+        return find(user, THREAD, WITHOUT_TRANSACTIONS);
+    }
+
+    /** Like {@link #find(Object)}, but also returns null without Spring JDBC. */
+    static Spring findWithJdbc(Object user) {
+        return find(user, JDBC_MANAGER, WITHOUT_JDBC);
+    }
+
+    /** Whether the thread is in a callback at the end of a transaction, which Spring then still calls active. */
+    static boolean isCompleting() {
+        return StackWalker.getInstance().walk(frames -> frames.anyMatch(frame ->
+                frame.getClassName().equals(CALLBACKS) && COMPLETION_STEPS.contains(frame.getMethodName())));
     }
 
     boolean isInTransaction() {
         return (Boolean) call(THREAD, null, "isActualTransactionActive");
+    }
+
+    /** Whether a transaction is open that can write, and that still accepts {@link #synchronize}. */
+    boolean isInWritingTransaction() {
+        return isInTransaction() && !(Boolean) call(THREAD, null, "isCurrentTransactionReadOnly")
+                && (Boolean) call(THREAD, null, "isSynchronizationActive");
+    }
+
+    /** Whether Spring's test framework has begun a transaction around the test on this thread. */
+    boolean isInTestTransaction() {
+        return has(loader, TEST) && (Boolean) call(TEST, null, "isActive");
     }
 
     Object newManager(DataSource pool) {
@@ -62,7 +86,7 @@ final class Spring {
                 case "getOrder" -> Integer.MAX_VALUE;
                 case "hashCode" -> System.identityHashCode(self);
                 case "equals" -> self == arguments[0];
-                case "toString" -> event + " of a fenced transaction";
+                case "toString" -> event + " of Fencepost";
                 default -> null;
             };
         });
@@ -98,6 +122,32 @@ final class Spring {
         } catch (ReflectiveOperationException error) {
             throw unusable(error);
         }
+    }
+
+    private static Spring find(Object user, String type, Set<ClassLoader> lacking) {
+        ClassLoader context = Thread.currentThread().getContextClassLoader();
+        for (ClassLoader loader : Arrays.asList(user.getClass().getClassLoader(), context)) {
+            if (!lacking.contains(loader)) {
+                if (has(loader, type)) {
+                    return new Spring(loader);
+                }
+                lacking.add(loader);
+            }
+        }
+        return null;
+    }
+
+    private static boolean has(ClassLoader loader, String type) {
+        try {
+            Class.forName("org.springframework." + type, false, loader);
+            return true;
+        } catch (ClassNotFoundException | NoClassDefFoundError absent) {
+            return false;
+        }
+    }
+
+    private static Set<ClassLoader> newWeakSet() {
+        return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
     private static FencepostException unusable(ReflectiveOperationException error) {

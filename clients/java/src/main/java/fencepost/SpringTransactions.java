@@ -36,7 +36,7 @@ public final class SpringTransactions {
      * parameter has no such type, because this package does not depend on Spring.
      */
     public static SpringTransactions of(Object transactionManager) {
-        Spring spring = Spring.find(transactionManager);
+        Spring spring = Spring.findWithJdbc(transactionManager);
         if (spring == null || !spring.type(Spring.MANAGER).isInstance(transactionManager)) {
             throw new InvalidRequestException("SpringTransactions.of needs a PlatformTransactionManager, but got a "
                     + transactionManager.getClass().getName());
@@ -46,13 +46,13 @@ public final class SpringTransactions {
 
     /** Returns null without Spring. With it, a JdbcTemplate in the work would otherwise use another connection. */
     static SpringTransactions forPool(DataSource pool) {
-        Spring spring = Spring.find(pool);
+        Spring spring = Spring.findWithJdbc(pool);
         return spring == null ? null : new SpringTransactions(spring, spring.newManager(pool));
     }
 
     /** Returns null unless Spring has begun a transaction on this thread. */
     static Connection currentConnection(DataSource pool) {
-        Spring spring = Spring.find(pool);
+        Spring spring = Spring.findWithJdbc(pool);
         boolean isOpen = spring != null && spring.isInTransaction();
         return isOpen ? (Connection) spring.call(Spring.CONNECTIONS, null, "getConnection", pool) : null;
     }

@@ -78,6 +78,10 @@ final class SpringChecks {
         });
     }
 
+    void transfer() throws Exception {
+        context.getBean("transfersBean", Transfers.class).transfer(1, 2, 10);
+    }
+
     /** One lock is lost while a write waits for a row, and another while the commit waits for a trigger. */
     void losses() throws Exception {
         Transfers inside = context.getBean("insideTransfers", Transfers.class);
@@ -164,6 +168,14 @@ final class SpringChecks {
         context.getBean(Cleaner.class).cleanUp();
         Check.eventually(() -> numbers("SELECT running FROM cleaned").size() >= 3);
         Check.equal(numbers("SELECT max(running) FROM cleaned"), List.of(1));
+    }
+
+    void metrics() throws Exception {
+        context.getBean(Fencepost.class).lock("a", Options.tryOnce());
+        MockHttpServletResponse response = MockMvcBuilders.standaloneSetup(context.getBean(Monitoring.class)).build()
+                .perform(MockMvcRequestBuilders.get("/metrics")).andReturn().getResponse();
+        Check.that(response.getContentType().startsWith("text/plain;version=0.0.4"), response.getContentType());
+        System.out.print(response.getContentAsString());
     }
 
     void stoppedRun() throws Exception {

@@ -1,7 +1,7 @@
 // What only the Java client has, and the recipes of its page. The assertions are in ../drivers/*Checks.java.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readdirSync, readFileSync, symlinkSync } from "node:fs";
 import { describe, it, type TestContext } from "node:test";
 import { fenceTable } from "fencepost";
 import pg from "pg";
@@ -72,6 +72,50 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
       });
     }
   }
+
+  it("java: the manual's transaction lock outlasts its holder's pause, and ends at a kill", async (test) => {
+    const { url, query, spring } = await setUpSpring(test);
+    const blocker = new pg.Client(url).on("error", () => {});
+    await blocker.connect();
+    const waitsFor = (type: string) =>
+      eventually(
+        async () => (await query(`SELECT FROM pg_locks WHERE NOT granted AND locktype = '${type}'`)).rowCount === 1,
+      );
+    const signalAfterDebit = async (signal: NodeJS.Signals) => {
+      await blocker.query("BEGIN; SELECT FROM accounts WHERE id = 2 FOR UPDATE");
+      const transfer = spring(["transfer"]);
+      test.after(() => transfer.child.kill("SIGKILL"));
+      const ending = transfer.then(
+        () => "committed",
+        (error) => error.signal ?? error.stderr,
+      );
+      await waitsFor("transactionid");
+      transfer.child.kill(signal);
+      // The JVM's other threads go on until the one that got the signal has had its turn.
+      await eventually(
+        () => signal !== "SIGSTOP" || /\) T /.test(readFileSync(`/proc/${transfer.child.pid}/stat`, "utf8")),
+      );
+      await blocker.query("ROLLBACK");
+      return { child: transfer.child, ending };
+    };
+
+    const paused = await signalAfterDebit("SIGSTOP");
+    await Promise.all([spring(["transfer"]), waitsFor("advisory").then(() => paused.child.kill("SIGCONT"))]);
+    assert.equal(await paused.ending, "committed");
+
+    assert.equal(await (await signalAfterDebit("SIGKILL")).ending, "SIGKILL");
+    await spring(["transfer"]);
+    const { rows } = await query("SELECT balance FROM accounts WHERE id <= 2 ORDER BY id");
+    assert.deepEqual(rows, [{ balance: 70 }, { balance: 130 }]);
+  });
+
+  it("java: the manual's /metrics for Spring has the registry's series and ours, and Prometheus reads it", async (test) => {
+    const { stdout } = await (await setUpSpring(test)).spring(["metrics", "Monitoring", "PrometheusMeterRegistry"]);
+    assert.match(stdout, /^jvm_threads_live_threads 7.*^fencepost_/ms);
+    const check = run("promtool", ["check", "metrics"]);
+    check.child.stdin?.end(stdout);
+    await check.catch((error) => assert.equal(error.code, 3, error.stderr)); // that is only advice on style
+  });
 
   it("java: fenced reads afresh under open-in-view, and reports Spring's callbacks and rollbacks truly", async (test) => {
     const { spring } = await setUpOrders(test);

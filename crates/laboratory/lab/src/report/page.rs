@@ -18,6 +18,9 @@ use crate::{
 
 const STYLE: &str = include_str!("style.css");
 
+/// How many columns of results the matrix can show on a wide screen.
+const COLUMNS_THAT_FIT: usize = 4;
+
 /// One self-contained page: no script, no font, no picture from anywhere.
 pub fn page(cells: &[Cell]) -> String {
     let (columns, rows) = table(cells.iter());
@@ -43,6 +46,9 @@ pub fn page(cells: &[Cell]) -> String {
             main {
                 section aria-labelledby="matrix" {
                     h2 id="matrix" { "The matrix" }
+                    @if columns.len() > 1 {
+                        p.sideways.always[columns.len() > COLUMNS_THAT_FIT] { "Scroll the table sideways to see all results →" }
+                    }
                     (matrix(cells))
                     @for (why, on) in apart(&with_gaps) { p { "Some scenarios leave out " (titles(&on)) " (" (why) ")." } }
                     (verdicts())

@@ -33,6 +33,11 @@ LABELS = """[...document.querySelectorAll('svg')].flatMap((svg) => {
   return [...over, ...covered];
 })"""
 
+# The tables and drawings that are cut off, with no hint that they can be scrolled.
+WITHOUT_HINT = """[...document.querySelectorAll('.scroll')].filter((x) => x.scrollWidth > x.clientWidth + 1)
+  .filter(({ previousElementSibling: hint }) => !hint.matches('.sideways') || !hint.checkVisibility())
+  .map((x) => x.ariaLabel)"""
+
 PAPER = """(() => ({
   closed: [...document.querySelectorAll('details')].filter((x) => x.lastElementChild.getBoundingClientRect().height === 0).length,
   cut: [...document.querySelectorAll('.scroll')].filter((x) => x.scrollWidth > x.clientWidth + 1).length,
@@ -54,6 +59,8 @@ def fits(browser):
                 yield f"{where} its ground is {seen['ground']}"
             if seen["small"]:
                 yield f"{where} {seen['small']} texts are too small to be read"
+            for what in browser.value(WITHOUT_HINT):
+                yield f"{where} this is cut off without a hint: {what}"
     for labels in browser.value(LABELS):
         yield f"labels of a drawing cover each other, or go over its edge: {labels}"
 

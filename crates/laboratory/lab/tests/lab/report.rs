@@ -17,7 +17,7 @@ const STYLE: &str = include_str!("../../src/report/style.css");
 async fn some_page() -> String {
     let chosen = ["contention", "kleppmann-pause", "restart-without-data", "permits"]
         .map(|name| scenarios::named(name).expect("it is known"));
-    let on: Vec<_> = subjects().into_iter().filter(|on| on.to_string() == "file").collect();
+    let on: Vec<_> = subjects().into_iter().filter(|on| on.to_string().starts_with("file")).collect();
     page(&play(&plan(cells(&chosen, &on), CutBy::choose(Wish::Relays)), &mut |_| {}).await)
 }
 
@@ -130,6 +130,7 @@ async fn in_a_browser_it_can_be_read_and_reached_on_every_screen_and_on_paper() 
     // The check must find planted defects.
     let defects = "<style>:focus-visible { outline: none !important } .wide { width: 2000px } .dim { font-size: 8px }
         body { background: #123456 } details { pointer-events: none } @media print { .scroll { overflow: hidden; width: 3rem } }</style>
+        <style>.sideways { display: none !important }</style>
         <p class='wide dim'>wide</p><svg><g class='fault'><text y='20'>one</text><text y='20'>two</text></g></svg></body>";
     let wrong = seen_in(browser, &page.replace("</body>", defects));
     for found in
@@ -137,6 +138,7 @@ async fn in_a_browser_it_can_be_read_and_reached_on_every_screen_and_on_paper() 
     {
         assert!(wrong.contains(found), "{found}: {wrong}");
     }
+    assert!(wrong.contains("without a hint: The matrix"), "{wrong}");
     let order = page.replacen("<a class=\"skip\"", "<a tabindex=\"-1\" class=\"skip\"", 1);
     assert_ne!(order, page);
     assert!(seen_in(browser, &order).contains("not the next thing"));

@@ -60,6 +60,12 @@ function readAddress() {
   draw();
 }
 
+/** The filter stays in sight in a long list, but its best matches are at the top. */
+function showFromTop() {
+  scrollTo(0, 0);
+  draw();
+}
+
 function noteToggle({ target }) {
   if (target.key && target.open) opened.add(target.key);
   else opened.delete(target.key);
@@ -76,11 +82,11 @@ document.addEventListener("keydown", (event) => {
   $("filter").focus();
 });
 $("find").addEventListener("submit", (event) => event.preventDefault());
-$("order").addEventListener("change", draw);
+$("order").addEventListener("change", showFromTop);
 $("filter").addEventListener("input", () => {
   // So a link can show one lock.
   history.replaceState(null, "", `#${new URLSearchParams({ view, filter: $("filter").value })}`);
-  draw();
+  showFromTop();
 });
 
 // The style keeps whatever gets the focus below the sticky filter, whose height varies.

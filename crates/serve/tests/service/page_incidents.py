@@ -176,6 +176,12 @@ def names(page):
         page.press("Tab", 9, shift=True)
         if page.value("document.activeElement.getBoundingClientRect().top < document.forms.find.offsetHeight"):
             yield f"{page.at()} has the focus behind the filter"
+
+    # Far down in the list, a new filter still brings its best match into sight.
+    page.filter("orders/1")
+    yield from page.shows("111 of ", "#count")
+    if not page.value(f"{IN_SIGHT}(document.querySelector('.lock').getBoundingClientRect())"):
+        yield "the exact match is above the screen"
     for stream in streams:
         stream.close()
 

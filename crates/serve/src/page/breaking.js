@@ -1,7 +1,8 @@
 // The dialog that breaks a lock. A request that has been sent cannot be called back, so each answer goes to the question
 // that caused it. If the user has closed that dialog meanwhile, the request and its answer appear above the list.
 
-const NOTHING_TO_BREAK = "The lock is free now, or has another holder, so there is nothing left to break.";
+const OTHER_HOLDERS = "The lock is free now, or its holders have changed. To break it for its new holders, start again from the list.";
+const NOTHING_BROKEN = `This request broke nothing. ${OTHER_HOLDERS}`;
 
 /** What the dialog asks, or has asked last. */
 let question;
@@ -31,7 +32,7 @@ class Question {
   checkHolders() {
     const now = lockNamed(this.lock.name);
     if (holderIds(now).join() === holderIds(this.lock).join()) this.lock = now;
-    else if (this.canSend) this.#enter("pointless", NOTHING_TO_BREAK);
+    else if (this.canSend) this.#enter("pointless", OTHER_HOLDERS);
   }
 
   async send(reason) {
@@ -41,10 +42,10 @@ class Question {
     try {
       const { broken } = await askForJson(`v1/locks/-/break?name=${encodeURIComponent(this.lock.name)}`, request);
       if (broken) this.#enter("broken", "The lock was broken.");
-      else this.#enter("pointless", NOTHING_TO_BREAK);
+      else this.#enter("pointless", NOTHING_BROKEN);
     } catch ({ status, message }) {
       const isUnknown = status === 0 || status >= 500;
-      if (status === 409) this.#enter("pointless", NOTHING_TO_BREAK);
+      if (status === 409) this.#enter("pointless", NOTHING_BROKEN);
       else this.#enter("failed", isUnknown ? `${message}. The break may still take effect. Trying again is safe.` : message);
     }
 
@@ -64,15 +65,6 @@ function confirmBreak(lock) {
   leaveQuestion();
   question = new Question(lock);
   $("question").replaceChildren("Break ", writtenName(nameOf(lock)), "?");
-  const { length } = lock.holders;
-  const loss = length > 1 ? `All ${length} holders lose the lock. Their` : "The holder loses the lock. Its";
-  const next = lock.waiters.length ? `The next ${waiterOf(lock)} gets the lock.` : "Nobody waits for the lock.";
-  $("consequence").textContent = `${loss} work may still be running. ${next}`;
-  // The page may not have read the jobs yet.
-  if (jobs.entries?.some((job) => job.name === lock.name && job.schedule) ?? true) {
-    const cure = make("code", "", "fencepost break --no-retry");
-    $("consequence").append(" If this is a job with attempts left, a host repeats the run; ", cure, " prevents that.");
-  }
   $("reason").value = "";
   drawDialog();
   $("confirm").showModal();
@@ -97,11 +89,29 @@ function drawBreaking() {
 function drawDialog() {
   update($("holding"), question.lock.holders.map(drawParty));
   $("holding").classList.toggle("gone", question.state === "pointless");
+  $("consequence").hidden = question.state === "pointless";
+  update($("consequence"), drawConsequences(question.lock));
+  $("dialog-age").hidden = locks.isCurrent;
+  setText("dialog-age", `This is ${span(locks.age)} old, so the holders and waiters may have changed.`);
+
   setText("answer", question.message);
   $("answer").className = question.state;
   setText("cancel", question.state === "asking" ? "Cancel" : "Close");
   // A button that is really disabled would lose the focus.
   $("break").ariaDisabled = !question.canSend;
+}
+
+function drawConsequences(lock) {
+  const { length } = lock.holders;
+  const loss = length > 1 ? `All ${length} holders lose the lock. Their` : "The holder loses the lock. Its";
+  const next = lock.waiters.length ? `The next ${waiterOf(lock)} gets the lock.` : "Nobody waits for the lock.";
+  const forEveryLock = make("span", "", `${loss} work may still be running. ${next}`);
+
+  // The page may not have read the jobs yet.
+  const mayBeJob = jobs.entries?.some((job) => job.name === lock.name && job.schedule) ?? true;
+  if (!mayBeJob) return [forEveryLock];
+  const command = make("code", "", "fencepost break --no-retry");
+  return [forEveryLock, make("span", "", " If this is a job with attempts left, a host repeats the run; ", command, " prevents that.")];
 }
 
 $("locks").addEventListener("click", ({ target }) => {

@@ -75,6 +75,14 @@ fn the_page_shows_no_old_data_as_live_and_gives_each_answer_to_its_own_dialog() 
 
 #[test]
 #[ignore = "needs Chromium"]
+fn the_page_admits_what_it_has_missed_in_a_dialog_a_hidden_tab_or_an_outage() {
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    look("background_tab,open_dialog", [&world, &world], &server.url());
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn the_page_finds_elections_and_names_in_a_long_list_and_forgets_what_a_revoked_token_saw() {
     let tokens = tempfile::NamedTempFile::new().unwrap();
     fs::write(&tokens, "full full-56789abcdef read\nwriter writer-789abcdef write\n").unwrap();

@@ -60,6 +60,49 @@ def outage(page):
     page.screen(1280, "light")
 
 
+def background_tab(page):
+    """A hidden tab asks for nothing, so its first frame afterwards must show the list's age. Then it catches up."""
+    page.open(EVERYBODY)
+    yield from page.shows("Live", "#state")
+    window = page.ask("Browser.getWindowForTarget")["windowId"]
+    page.ask("Browser.setWindowBounds", windowId=window, bounds={"windowState": "minimized"})
+    yield from page.until("document.hidden", "the tab is not hidden")
+    holding = hold("meanwhile", "ci-1", "held")
+    time.sleep(9)  # a list is old after 8 s
+    page.value(f"""{{
+      const {{ fetch }} = window, resumed = new Promise((done) => (window.resume = done));
+      window.fetch = (path, request) => resumed.then(() => fetch(path, request));
+      document.addEventListener('visibilitychange', () => requestAnimationFrame(() => (window.firstState = {STATE})));
+    }}""")
+    page.ask("Browser.setWindowBounds", windowId=window, bounds={"windowState": "normal"})
+    yield from page.until("window.firstState?.startsWith('Waiting')", "a tab that was hidden looks live")
+    page.value("resume()")
+    yield from page.shows("meanwhile", "#locks")
+    yield from page.shows("Live", "#state")
+    holding.close()
+
+
+def open_dialog(page):
+    """The dialog follows its lock: it knows of a new waiter, shows its age, and takes no held lock for a free one."""
+    readers = [json.load(ask("POST", "/v1/locks/shelf/take", '{"shared": true, "ttl": "10m"}')) for _ in range(2)]
+    page.open(EVERYBODY)
+    yield from page.shows("shelf", "#locks")
+    page.click('[aria-label="Break shelf"]')
+    yield from page.shows("Nobody waits for the lock", "dialog")
+    waiting = hold("shelf", "writer", "waiting")
+    yield from page.shows("The next waiter gets the lock", "dialog")
+
+    page.value("window.realFetch = fetch; window.fetch = () => Promise.reject(new TypeError('the service is down'))")
+    yield from page.shows(" s old, so the holders and waiters may have changed", "dialog")
+    page.picture("old-dialog.png")
+    page.value("window.fetch = realFetch")
+    yield from page.until("!document.querySelector('dialog').innerText.includes(' old')", "the dialog stays old")
+
+    ask("POST", "/v1/locks/shelf/release", json.dumps({"owner": readers[0]["owner"]})).read()
+    yield from page.shows("holders have changed", "dialog")
+    waiting.close()
+
+
 def pending_break(page):
     """The answer to a break whose dialog was closed appears above the list, and leaves the next dialog alone."""
     streams = [hold(name, "ci-1", "held") for name in ("first", "second")]

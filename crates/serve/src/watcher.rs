@@ -11,7 +11,7 @@
 mod leaders;
 mod pace;
 
-use std::{collections::VecDeque, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ops::Range, sync::Arc, time::Duration};
 
 use fencepost::{
     Efficiency, Error, Locks,
@@ -51,6 +51,9 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(10 * 60);
 pub(crate) struct Event {
     /// When the service saw it, in milliseconds since 1970.
     at_unix_ms: u64,
+    /// When the service last saw the lock without this change, in milliseconds since 1970. The change happened between
+    /// these two times, which can be far apart after an outage.
+    after_unix_ms: u64,
     /// What happened.
     event: What,
     /// The name of the lock.
@@ -137,6 +140,8 @@ enum Polled {
 #[derive(Debug, Default)]
 struct Seen {
     states: Vec<LockState>,
+    /// When the listing of `states` began.
+    listed_unix_ms: u64,
     /// The service has not followed the changes, so the next poll has nothing to compare with.
     has_gap: bool,
     last: VecDeque<Arc<Event>>,
@@ -257,6 +262,7 @@ impl Watcher {
     async fn poll(&self, locks: &Locks<Efficiency>, warnings: &Warnings, pace: &mut Pace) -> Pause {
         let clock = &**locks.clock();
         let began = clock.now();
+        let began_unix_ms = clock::wall_unix_ms(clock);
         let listed = self.list(locks, pace).await;
         let took = clock.now().since(began);
 
@@ -267,7 +273,7 @@ impl Watcher {
                 let at_unix_ms = clock::wall_unix_ms(clock);
                 // First, so that a page which reacts to a change knows whether its lock is an election.
                 self.leaders.update(locks, &states, oldest_remembered(at_unix_ms)).await;
-                self.update(states, at_unix_ms);
+                self.update(states, began_unix_ms..at_unix_ms);
                 (Polled::Listed { began }, pause)
             }
             Ok(Listing::CutShort) => {
@@ -310,9 +316,12 @@ impl Watcher {
         })
     }
 
-    fn update(&self, states: Vec<LockState>, at_unix_ms: u64) {
+    /// Takes in a complete listing, which the store made at some time during `listing_unix_ms`.
+    fn update(&self, states: Vec<LockState>, listing_unix_ms: Range<u64>) {
         let mut seen = self.seen.lock();
-        let Seen { states: before, last, since_unix_ms, has_gap } = &mut *seen;
+        let Seen { states: before, listed_unix_ms, last, since_unix_ms, has_gap } = &mut *seen;
+        let after_unix_ms = std::mem::replace(listed_unix_ms, listing_unix_ms.start);
+        let at_unix_ms = listing_unix_ms.end;
         since_unix_ms.get_or_insert(at_unix_ms);
         if std::mem::take(has_gap) {
             before.clone_from(&states);
@@ -327,7 +336,8 @@ impl Watcher {
             };
             let freed = if let Change::Freed(holder) = change { Some(holder.clone()) } else { None };
             let masked_name = view::if_masked(name.as_str());
-            let event = Arc::new(Event { at_unix_ms, event, name: name.to_string(), masked_name, who, freed });
+            let name = name.to_string();
+            let event = Arc::new(Event { at_unix_ms, after_unix_ms, event, name, masked_name, who, freed });
             last.push_back(event.clone());
             // The send fails if nobody watches.
             let _ = self.changes.send(event);

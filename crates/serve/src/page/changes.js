@@ -5,6 +5,8 @@
 const MAX_CHANGES = 200;
 /** The service remembers this many changes, for this long. */
 const REMEMBERED = 500, REMEMBERED_MS = 10 * 60 * 1000;
+/** Listings are normally 5 s apart at most. After a longer gap than this, as in an outage, a change gets a range of times. */
+const GAP_MS = 10_000;
 
 let changes = []; // the oldest first
 let watchedSince; // since when the service has watched for changes without interruption
@@ -75,8 +77,8 @@ function noChanges(news) {
 }
 
 function drawChange(change) {
-  const { at_unix_ms, event, name, who } = change;
-  const time = make("time", "", clock(at_unix_ms));
+  const { event, name, who } = change;
+  const time = make("time", "", timeOfChange(change));
   const party = written(calledOf(who));
   const lock = make("strong", "", writtenName(nameOf(change)));
   const word = (text) => make("span", "word", text);
@@ -85,6 +87,11 @@ function drawChange(change) {
     ? make("li", "broken", time, " ", written(shown(cause, "by")), " ", word("broke"), " ", lock, ", held by ", party, ...because(cause))
     : make("li", event, time, " ", party, " ", word((isElection(change) ? ELECTION_WORDS : WORDS)[event] ?? event), " ", lock);
   return keyed(`${event} ${clientAndTime(change)} ${who.id}`, line);
+}
+
+function timeOfChange({ after_unix_ms, at_unix_ms }) {
+  const followsGap = at_unix_ms - after_unix_ms > GAP_MS;
+  return followsGap ? `between ${clock(after_unix_ms)} and ${clock(at_unix_ms)}` : clock(at_unix_ms);
 }
 
 function drawBreaks(filter) {

@@ -78,7 +78,7 @@ fn the_page_shows_no_old_data_as_live_and_gives_each_answer_to_its_own_dialog() 
 fn the_page_admits_what_it_has_missed_in_a_dialog_a_hidden_tab_or_an_outage() {
     let server = RedisServer::start();
     let world = World::on(&server.url());
-    look("background_tab,open_dialog", [&world, &world], &server.url());
+    look("late_change,background_tab,open_dialog", [&world, &world], &server.url());
 }
 
 #[test]

@@ -60,6 +60,21 @@ def outage(page):
     page.screen(1280, "light")
 
 
+def late_change(page):
+    """A lease ends during an outage, so the service cannot know when. The time at which it found out would mislead."""
+    page.open(EVERYBODY)
+    yield from page.shows("since", "#changes")
+    holding = ask("POST", "/v1/locks/brief/hold?client=ci-1&ttl=4s")
+    yield from page.shows("ci-1 got brief", "#changes")
+    stall(11)
+    yield from page.shows("later ones may be missing", "#changes")
+    yield from page.shows("ci-1 no longer holds brief", "#changes")
+    line = page.value("document.querySelector('#changes .freed').innerText")
+    if not line.startswith("between "):
+        yield f"a change during an outage has an exact time: {line}"
+    holding.close()
+
+
 def background_tab(page):
     """A hidden tab asks for nothing, so its first frame afterwards must show the list's age. Then it catches up."""
     page.open(EVERYBODY)

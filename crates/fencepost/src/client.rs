@@ -4,6 +4,7 @@ pub(crate) mod busy_answers;
 pub(crate) mod cleaner;
 mod closing;
 mod ignored;
+mod labelled;
 pub(crate) mod late_claims;
 pub(crate) mod spawned;
 mod stored_passwords;
@@ -35,6 +36,7 @@ use tokio::{runtime::Handle, sync::SetOnce};
 use self::{
     cleaner::{Cleaner, LastRequest},
     ignored::IgnoredOptions,
+    labelled::LabelledClaimant,
     late_claims::LateClaims,
     spawned::Spawned,
     stored_passwords::StoredPasswords,
@@ -60,6 +62,7 @@ pub(crate) struct Client {
     with_process: OnceLock<Arc<Claimant>>,
     /// The claimant for locks that end with this process and its descendants.
     with_descendants: OnceLock<Arc<Claimant>>,
+    labelled: LabelledClaimant,
     /// Whether new claims use `with_process`.
     pub(crate) ignores_descendants: AtomicBool,
     /// Whether locks stay held for their TTL after this process has ended.
@@ -115,6 +118,7 @@ impl Client {
             claimant: Arc::new(Claimant::here()),
             with_process: OnceLock::new(),
             with_descendants: OnceLock::new(),
+            labelled: LabelledClaimant::default(),
             ignores_descendants: AtomicBool::new(!can_be_taken_over),
             home: Home::here(),
             neighbours: Neighbours::default(),
@@ -152,13 +156,7 @@ impl Client {
         } else {
             self.with_descendants.get_or_init(|| ending_with(Some(descendants::mark())))
         };
-        if labels.is_empty() {
-            return claimant.clone();
-        }
-        // A label that the caller has copied from a listing must not tie this claim to another process or session (O5).
-        let mut labelled = Claimant { labels, ..(**claimant).clone() }.without_process();
-        labelled.labels.extend_from_slice(&claimant.labels);
-        Arc::new(labelled)
+        if labels.is_empty() { claimant.clone() } else { self.labelled.of(claimant, labels) }
     }
 
     /// Leaves the proof that others on this machine need to release the claim after a crash (O5), unless they could

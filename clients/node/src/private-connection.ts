@@ -9,7 +9,7 @@ import { IdTable } from "./id-table.js";
 /** A write takes no further request once it has this many characters, so that little is ever ahead of a renewal. */
 const WRITTEN_AT_ONCE = 64 * 1024;
 /**
- * The client also writes as soon as a third of the open requests are waiting, or this many if that is more. Otherwise
+ * The client also writes as soon as half of the open requests are waiting, or this many if that is more. Otherwise
  * all would move as one batch, and this process, the service and the store would take turns.
  */
 const MIN_BATCH = 4;
@@ -79,7 +79,7 @@ export class PrivateConnection implements Channel {
       call.id = this.#calls.add(call);
       queue.push(call);
       if (call.keepsProcessAlive && this.#callsKeepingAlive++ === 0) this.#socket.ref();
-      if (queue.length >= Math.max(MIN_BATCH, this.#calls.size / 3)) this.#write();
+      if (queue.length >= Math.max(MIN_BATCH, this.#calls.size / 2)) this.#write();
       else this.#planWrite();
     } else {
       call.reject(new Error("the connection has closed"));

@@ -75,7 +75,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("new Fencepost(", CLIENTS),
     ("await transactionLock(", CLIENTS),
     ("from \"prom-client\"", CLIENTS),
-    ("registry.scrape()", "needs Micrometer"),
+    ("registry.scrape()", CLIENTS),
     ("catch (FencepostException", CLIENTS),
     ("Fencepost.builder(", CLIENTS),
     ("Lock lock = locks.reentrant(", CLIENTS),

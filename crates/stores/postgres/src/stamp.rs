@@ -46,8 +46,8 @@ pub(crate) fn stamped(script: &str, functions: &[&str]) -> String {
 
 pub(crate) fn older_functions() -> Finding {
     Finding::ok("tables", format!("the database has other functions than Fencepost {RELEASE}"))
-        .matters(Severity::Risk, "older functions lack safety fixes, and the `migrate` of an old client puts them back")
-        .change("run `fencepost migrate` with this version, and again after the last old client is gone")
+        .matters(Severity::Risk, "older functions lack safety fixes")
+        .change("run `fencepost migrate` with this version; old clients keep working")
 }
 
 fn numbers(release: &str) -> Vec<u64> {

@@ -3,13 +3,21 @@
 import { type DrizzleSession, isKyselyBuilder, type Kysely, type PgConnection } from "./drivers.js";
 import { type FencepostError, failure } from "./errors.js";
 
+const LEADING_COMMENTS = /^(\s*(--.*|\/\*[\s\S]*?\*\/))*/;
 /** A rollback to a savepoint leaves the transaction open. */
 const ENDS_TRANSACTION = /^\s*(commit|end|abort|rollback(?![^;]*\bto\b))\b/i;
+const ONLY_ROLLBACK = /^\s*rollback[\s;]*$/i;
 
 type Work<T> = (transaction: unknown) => Promise<T>;
 
 /** Runs some work with the user's form of the transaction. */
 export type Lend = <T>(work: Work<T>) => Promise<T>;
+
+/** A query of `pg` that talks to the server by itself, such as one of `pg-cursor` or `pg-query-stream`. */
+interface Cursor {
+  close?(then: () => void): void;
+  destroy?(): void;
+}
 
 /** Lends a client of `pg`, or Drizzle's transaction on that client if there is a `session`. */
 export function lendPg<T>(client: PgConnection, session: DrizzleSession | undefined, work: Work<T>): Promise<T> {
@@ -19,6 +27,7 @@ export function lendPg<T>(client: PgConnection, session: DrizzleSession | undefi
     const isDrizzlesOwn = session && !loan.isOpen && /^(begin|commit|rollback)$/.test(text);
     if (isDrizzlesOwn) return Promise.resolve({ rows: [] });
     loan.admit(text);
+    if (Object(args[0]).submit) loan.cursors.push(args[0] as Cursor);
     return Reflect.apply(client.query, client, args);
   };
   const refuse = () => {
@@ -74,6 +83,8 @@ export async function lendKysely<T>(tx: Kysely, work: Work<T>): Promise<T> {
  */
 class Loan {
   isOpen = false;
+  /** One that stayed open would hold up our own statements for ever, and so keep the lock. */
+  readonly cursors: Cursor[] = [];
   #refusal: FencepostError | undefined;
 
   async run<T>(work: Work<T>, transaction: unknown): Promise<T> {
@@ -83,9 +94,13 @@ class Loan {
       if (this.#refusal) throw this.#refusal;
       return result;
     } catch (error) {
-      throw this.#refusal ?? error; // also if an ORM has wrapped it
+      throw this.#refusal && Object(error).cause === this.#refusal ? this.#refusal : error; // Drizzle wraps it
     } finally {
       this.isOpen = false;
+      for (const cursor of this.cursors) {
+        if (cursor.destroy) cursor.destroy();
+        else cursor.close?.(() => {});
+      }
     }
   }
 
@@ -94,11 +109,13 @@ class Loan {
     if (!this.isOpen) {
       throw failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
     }
-    const keyword = ENDS_TRANSACTION.exec(text)?.[1];
-    if (keyword) {
-      const advice = "leave the commit to fenced, and throw or use a savepoint to undo statements";
-      this.#refusal ??= failure("aborted", `the work has sent ${keyword}, so nothing was committed; ${advice}`);
-    }
     if (this.#refusal) throw this.#refusal;
+    const keyword = ENDS_TRANSACTION.exec(String(text).replace(LEADING_COMMENTS, ""))?.[1];
+    if (!keyword) return;
+
+    const advice = "leave the commit to fenced, and throw or use a savepoint to undo statements";
+    this.#refusal = failure("aborted", `the work has sent ${keyword}, so nothing was committed; ${advice}`);
+    // A rollback does no harm, and the helper that sends it is about to rethrow an error that says more than ours.
+    if (!ONLY_ROLLBACK.test(text)) throw this.#refusal;
   }
 }

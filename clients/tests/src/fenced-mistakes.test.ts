@@ -10,6 +10,7 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import { Fencepost, fenceTable, transactionLock } from "fencepost";
 import { CompiledQuery, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
+import QueryStream from "pg-query-stream";
 import { ask, eventually, run, Servers } from "./servers.js";
 
 const ORDER = { lock: "orders/1001", table: "orders", key: { id: 1001 } };
@@ -140,13 +141,47 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     const INSERT = "INSERT INTO ledger VALUES (1)";
 
     for (const call of calls) {
-      for (const end of ["COMMIT", " rollback;", "END", "ABORT", "ROLLBACK AND CHAIN"]) {
+      for (const end of [
+        "COMMIT",
+        " rollback;",
+        "END",
+        "ABORT",
+        "ROLLBACK AND CHAIN",
+        "-- undo\n/* all */ROLLBACK",
+        `ROLLBACK; ${INSERT}`,
+      ]) {
         await assert.rejects(call(swallowing(INSERT, end, "BEGIN", INSERT, "COMMIT")), { code: "aborted" });
         assert.equal((await pool.query("SELECT FROM ledger")).rowCount, 0, end);
       }
       await call(swallowing("SAVEPOINT step", INSERT, "ROLLBACK TRANSACTION\nTO step", INSERT));
       assert.equal((await pool.query("DELETE FROM ledger")).rowCount, 1);
+
+      const outOfStock = new Error("out of stock");
+      const helper: Work = (send) => send("ROLLBACK").then(() => Promise.reject(outOfStock));
+      await assert.rejects(call(helper), outOfStock);
     }
+  });
+
+  it("node: a cursor or a stream that the work leaves open does not hold the call up", {
+    timeout: 30_000,
+  }, async (test) => {
+    const { locks, pool } = await setUp(test);
+    const numbers = () => new QueryStream("SELECT generate_series(1, 10000)");
+    const badRow = new Error("bad row");
+    const failing = locks.fenced(pool, ORDER, async (tx) => {
+      const { cursor } = numbers();
+      tx.query(cursor);
+      await cursor.read(2);
+      throw badRow;
+    });
+    await assert.rejects(failing, badRow);
+
+    const stream = await locks.fenced(pool, ORDER, async (tx) => {
+      await tx.query("UPDATE orders SET total = 1");
+      return tx.query(numbers());
+    });
+    await assert.rejects(stream.toArray(), { code: "ERR_STREAM_PREMATURE_CLOSE" });
+    assert.deepEqual((await pool.query("SELECT total FROM orders")).rows, [{ total: 1 }]);
   });
 
   it("node: close lets the work of fenced finish, on a memory: store too", async (test) => {

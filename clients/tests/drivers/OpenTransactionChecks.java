@@ -4,14 +4,18 @@ import fencepost.InvalidRequestException;
 import fencepost.Lease;
 import fencepost.Options;
 import fencepost.Several;
+import java.io.IOException;
 import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.List;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.context.ApplicationContextInitializer;
+import org.springframework.context.support.GenericApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.test.context.ContextConfiguration;
 import org.springframework.test.context.TestContextManager;
 import org.springframework.test.context.TestExecutionListeners;
+import org.springframework.test.context.transaction.TestTransaction;
 import org.springframework.test.context.transaction.TransactionalTestExecutionListener;
 import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.TransactionStatus;
@@ -31,10 +35,20 @@ final class OpenTransactionChecks {
     @Autowired JdbcTemplate db;
 
     @Transactional
-    @ContextConfiguration(classes = Database.class)
+    @ContextConfiguration(initializers = SameManager.class)
     @TestExecutionListeners(TransactionalTestExecutionListener.class)
     static final class UsersTest {
         public void test() {}
+    }
+
+    /** With a manager of its own, the test would have a transaction that the checks don't join. */
+    static final class SameManager implements ApplicationContextInitializer<GenericApplicationContext> {
+        static PlatformTransactionManager manager;
+
+        @Override
+        public void initialize(GenericApplicationContext context) {
+            context.getBeanFactory().registerSingleton("transactionManager", manager);
+        }
     }
 
     void refusals() throws Exception {
@@ -47,8 +61,47 @@ final class OpenTransactionChecks {
         isRefused(() -> writeUnder(locks.several(List.of("a", "b"), TRY)));
         isRefused(() -> writeUnder(locks.several(List.of("a", "b"), TRY.shared())));
         isRefused(() -> writeUnder(enter(TRY)));
+        isRefused(() -> Callbacks.beforeCommit(locks.lock("a", TRY)::close));
+        isRefused(() -> Callbacks.beforeCommit(() -> inTransaction(() -> writeUnder(enter(TRY)))));
         Check.equal(writes(), 0);
         Check.equal(Check.cli("--json ls").strip(), "[]");
+    }
+
+    void caughtRefusals() throws Exception {
+        isRefused(() -> {
+            try {
+                writeUnder(enter(TRY));
+            } catch (RuntimeException ignored) {
+                // The method goes on, so Spring commits.
+            }
+        });
+        isRefused(() -> Check.fails(IOException.class, () -> {
+            try (Lease lease = locks.lock("a", TRY)) {
+                write();
+                throw new IOException("@Transactional commits after a checked exception");
+            }
+        }));
+
+        Check.fails(ArithmeticException.class, () -> inTransaction(() -> {
+            AutoCloseable lock = enter(TRY);
+            try {
+                throw new ArithmeticException("the work's own error");
+            } finally {
+                lock.close();
+            }
+        }));
+        Check.equal(writes(), 0);
+    }
+
+    void newTransactions() throws Exception {
+        Callbacks.afterCommitOf(transactions, this::refuseInNewTransactions);
+        Check.equal(writes(), 0);
+        Check.equal(locks.once("key", String.class, TRY, lease -> "not stored yet"), "not stored yet");
+    }
+
+    void newTransactionsInTest() throws Exception {
+        inManagedTest(this::refuseInNewTransactions);
+        Check.equal(writes(), 0);
     }
 
     void rightUses() throws Exception {
@@ -76,8 +129,36 @@ final class OpenTransactionChecks {
         });
 
         inCallbacksAfterTheCommit();
-        inManagedTest();
+        inManagedTest(() -> useEachCall(TRY));
+        inManagedTest(() -> {
+            TestTransaction.flagForCommit();
+            inTransaction(() -> useEachCall(TRY));
+        });
         Check.equal(writes(), 1);
+    }
+
+    private void refuseInNewTransactions() throws Exception {
+        TransactionTemplate fresh = new TransactionTemplate();
+        fresh.setTransactionManager(manager);
+        fresh.setPropagationBehavior(Propagation.REQUIRES_NEW.value());
+        Check.Step withLock = () -> locks.withLock("a", TRY, lease -> write());
+        Check.Step lease = () -> writeUnder(locks.lock("a", TRY));
+        Check.Step once = () -> locks.once("key", Integer.class, TRY, key -> write());
+
+        for (Check.Step work : List.of(withLock, lease, once)) {
+            failsWithAdvice(() -> fresh.executeWithoutResult(transaction -> Callbacks.unchecked(work)));
+        }
+        for (Check.Step work : List.of(withLock, lease)) {
+            TransactionStatus byHand = manager.getTransaction(fresh);
+            failsWithAdvice(() -> {
+                work.run();
+                manager.commit(byHand);
+            });
+            if (!byHand.isCompleted()) {
+                manager.rollback(byHand);
+            }
+        }
+        locks.withLock("a", TRY, around -> fresh.execute(transaction -> 0));
     }
 
     /** Spring calls the transaction active during these, and {@code @TransactionalEventListener} runs in one. */
@@ -89,13 +170,13 @@ final class OpenTransactionChecks {
                 @Override
                 public void afterCommit() {
                     untilCommit.close();
-                    unchecked(() -> useEachCall(TRY));
+                    Callbacks.unchecked(() -> useEachCall(TRY));
                     ended.add("afterCommit");
                 }
 
                 @Override
                 public void afterCompletion(int status) {
-                    unchecked(() -> useEachCall(TRY));
+                    Callbacks.unchecked(() -> useEachCall(TRY));
                     ended.add("afterCompletion");
                 }
             });
@@ -103,13 +184,14 @@ final class OpenTransactionChecks {
         Check.equal(ended, List.of("afterCommit", "afterCompletion"));
     }
 
-    private void inManagedTest() throws Exception {
+    private void inManagedTest(Check.Step body) throws Exception {
+        SameManager.manager = manager;
         TestContextManager tests = new TestContextManager(UsersTest.class);
         UsersTest test = new UsersTest();
         Method method = UsersTest.class.getDeclaredMethod("test");
         tests.beforeTestMethod(test, method);
         Check.that(TransactionSynchronizationManager.isActualTransactionActive(), "the test has no transaction");
-        useEachCall(TRY);
+        body.run();
         tests.afterTestMethod(test, method, null);
     }
 
@@ -122,7 +204,11 @@ final class OpenTransactionChecks {
     }
 
     private void isRefused(Check.Step work) {
-        String message = Check.fails(InvalidRequestException.class, () -> inTransaction(work)).getMessage();
+        failsWithAdvice(() -> inTransaction(work));
+    }
+
+    private static void failsWithAdvice(Check.Step call) {
+        String message = Check.fails(InvalidRequestException.class, call).getMessage();
         Check.that(message.contains("before Spring") && message.contains(".inTransaction()"), message);
     }
 
@@ -147,14 +233,6 @@ final class OpenTransactionChecks {
     }
 
     private void inTransaction(Check.Step work) {
-        transactions.executeWithoutResult(transaction -> unchecked(work));
-    }
-
-    private static void unchecked(Check.Step step) {
-        try {
-            step.run();
-        } catch (Exception error) {
-            throw error instanceof RuntimeException unchecked ? unchecked : new IllegalStateException(error);
-        }
+        transactions.executeWithoutResult(transaction -> Callbacks.unchecked(work));
     }
 }

@@ -118,6 +118,18 @@ final class SpringChecks {
         context.getBean(OpenTransactionChecks.class).refusals();
     }
 
+    void caughtRefusals() throws Exception {
+        context.getBean(OpenTransactionChecks.class).caughtRefusals();
+    }
+
+    void newTransactions() throws Exception {
+        context.getBean(OpenTransactionChecks.class).newTransactions();
+    }
+
+    void newTransactionsInTest() throws Exception {
+        context.getBean(OpenTransactionChecks.class).newTransactionsInTest();
+    }
+
     void rightUses() throws Exception {
         context.getBean(OpenTransactionChecks.class).rightUses();
     }

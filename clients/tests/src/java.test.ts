@@ -138,6 +138,9 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
 
   const transactionChecks = {
     refusals: "a lock or once that would end before Spring's commit is refused, and its writes are rolled back",
+    caughtRefusals: "an early release stops Spring's commit whatever the method catches, and hides no other error",
+    newTransactions: "a new transaction after Spring's commit refuses locks like any other",
+    newTransactionsInTest: "a new transaction inside that of Spring's test refuses locks like any other",
     rightUses: "locks are allowed in Spring's tests, read-only transactions and callbacks, and with inTransaction",
   };
   for (const [check, promise] of Object.entries(transactionChecks)) {

@@ -144,10 +144,9 @@ public final class FencepostLock implements Lock {
     }
 
     /**
-     * Gives up one hold, and releases the lock if that was the last one.
+     * Gives up one hold, and if that was the last one, releases the lock as {@link Lease#close} does.
      *
      * @throws LeaseLostException if the lease was lost; the hold has ended all the same
-     * @throws InvalidRequestException if the lock has ended before Spring's commit, as in {@link Lease#close}
      * @throws IllegalMonitorStateException if this thread has no hold of its own left
      */
     @Override

@@ -105,18 +105,19 @@ public class Lease implements AutoCloseable {
      * calls do nothing, and neither does a call while a job's task has entered this lock through
      * {@link Fencepost#reentrant}.
      *
+     * <p>If the transaction of Spring that took the lock has yet to commit, that commit fails with an
+     * {@link InvalidRequestException}, unless you have set {@link Options#inTransaction}.
+     *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
      *     {@link Options#checkManually}, that is only logged
-     * @throws InvalidRequestException after the release, if the transaction of Spring that took the lock has yet to
-     *     commit, unless you have set {@link Options#inTransaction}
      */
     @Override
     public void close() {
         LeaseLostException loss = isEnteredByTask ? null : endWork();
+        transaction.afterRelease();
         if (loss != null) {
             throw loss;
         }
-        transaction.afterRelease();
     }
 
     /** Starts the renewals, and reports a loss as the options say. If this throws, it has released the lock. */

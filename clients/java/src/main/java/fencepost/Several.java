@@ -105,16 +105,16 @@ public final class Several implements AutoCloseable {
         leases.forEach(Lease::check);
     }
 
-    /** Releases all the locks, and then reports a loss or an open transaction as {@link Lease#close} does. */
+    /** Releases all the locks, and treats a loss or an open transaction as {@link Lease#close} does. */
     @Override
     public void close() {
         LeaseLostException loss = end();
+        transaction.afterRelease();
         if (loss != null && options.checksManually()) {
             Lease.warnOfLoss(loss);
         } else if (loss != null) {
             throw loss;
         }
-        transaction.afterRelease();
     }
 
     /** Renews all the leases now, and so throws a {@link LeaseLostException} unless the store still has them. */

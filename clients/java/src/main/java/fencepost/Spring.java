@@ -22,9 +22,6 @@ final class Spring {
     static final String CONNECTIONS = "jdbc.datasource.DataSourceUtils";
     private static final String JDBC_MANAGER = "jdbc.datasource.DataSourceTransactionManager";
     private static final String TEST = "test.context.transaction.TestTransaction";
-    private static final String CALLBACKS = "org.springframework.transaction.support.TransactionSynchronizationUtils";
-    private static final Set<String> COMPLETION_STEPS =
-            Set.of("triggerBeforeCompletion", "invokeAfterCommit", "invokeAfterCompletion");
 
     // A failed search reads the whole class path, so these remember its loader, but don't keep that alive.
     private static final Set<ClassLoader> WITHOUT_TRANSACTIONS = newWeakSet();
@@ -46,17 +43,11 @@ final class Spring {
         return find(user, JDBC_MANAGER, WITHOUT_JDBC);
     }
 
-    /** Whether the thread is in a callback at the end of a transaction, which Spring then still calls active. */
-    static boolean isCompleting() {
-        return StackWalker.getInstance().walk(frames -> frames.anyMatch(frame ->
-                frame.getClassName().equals(CALLBACKS) && COMPLETION_STEPS.contains(frame.getMethodName())));
-    }
-
     boolean isInTransaction() {
         return (Boolean) call(THREAD, null, "isActualTransactionActive");
     }
 
-    /** Whether a transaction is open that can write, and that still accepts {@link #synchronize}. */
+    /** Whether a transaction is open that can write and accepts {@link #synchronize}, unlike in afterCompletion. */
     boolean isInWritingTransaction() {
         return isInTransaction() && !(Boolean) call(THREAD, null, "isCurrentTransactionReadOnly")
                 && (Boolean) call(THREAD, null, "isSynchronizationActive");

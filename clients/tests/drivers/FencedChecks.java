@@ -1,6 +1,7 @@
 import fencepost.FencedRow;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
+import fencepost.InvalidRequestException;
 import fencepost.Options;
 import fencepost.SpringTransactions;
 import java.io.BufferedReader;
@@ -10,6 +11,7 @@ import java.io.UncheckedIOException;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
+import java.util.concurrent.atomic.AtomicInteger;
 import javax.persistence.Entity;
 import javax.persistence.EntityManager;
 import javax.persistence.EntityManagerFactory;
@@ -80,6 +82,30 @@ final class FencedChecks {
         Check.equal(total(), 107);
     }
 
+    void afterCommit() {
+        AtomicInteger expected = new AtomicInteger(100);
+        Callbacks.afterCommitOf(transactions, () -> {
+            addOne(() -> {});
+            addOneByJdbc(() -> {});
+            Check.fails(ArithmeticException.class, () -> addOne(() -> Math.floorDiv(1, 0)));
+            Check.fails(InvalidRequestException.class, () -> addOne(() -> Callbacks.unchecked(() -> addOne(() -> {}))));
+            Check.onAnotherThread(() -> Check.equal(total(), expected.addAndGet(2))).get();
+        });
+
+        TransactionTemplate jdbc = new TransactionTemplate();
+        jdbc.setTransactionManager(new DataSourceTransactionManager(db.getDataSource()));
+        Callbacks.afterCommitOf(jdbc, () -> {
+            addOneByJdbc(() -> {});
+            addOneByJdbc(() -> {}); // by now Spring may report no transaction, although it would still join the old one
+            Check.onAnotherThread(() -> Check.equal(total(), expected.addAndGet(2))).get();
+        });
+
+        Check.fails(InvalidRequestException.class, () -> transactions.executeWithoutResult(open -> {
+            Callbacks.beforeCommit(() -> addOne(() -> {}));
+        }));
+        Check.equal(total(), 108);
+    }
+
     private static Runnable beforeCompletion(Runnable callback, Runnable afterCommit) {
         return () -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
             @Override
@@ -95,12 +121,7 @@ final class FencedChecks {
     }
 
     private static Runnable beforeCommit(Runnable callback) {
-        return () -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
-            @Override
-            public void beforeCommit(boolean isReadOnly) {
-                callback.run();
-            }
-        });
+        return () -> Callbacks.beforeCommit(callback::run);
     }
 
     private void addOneByJdbc(Runnable callback) throws Exception {

@@ -114,6 +114,10 @@ final class SpringChecks {
         context.getBean(FencedChecks.class).run();
     }
 
+    void fencedAfterCommit() {
+        context.getBean(FencedChecks.class).afterCommit();
+    }
+
     void refusals() throws Exception {
         context.getBean(OpenTransactionChecks.class).refusals();
     }

@@ -123,6 +123,10 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.match(stderr, /has committed, but a callback/);
   });
 
+  it("java: after Spring's commit, fenced runs in a transaction of its own", async (test) => {
+    await (await setUpOrders(test)).spring(["fencedAfterCommit", "Jpa", "OrderRepository", "FencedChecks"]);
+  });
+
   const connectionChecks = {
     endings: "fenced commits nothing once its work has tried to end the transaction",
     sharedConnection: "fenced refuses a shared connection whose transaction holds a transaction lock",

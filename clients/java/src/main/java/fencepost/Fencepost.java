@@ -93,6 +93,8 @@ public final class Fencepost implements AutoCloseable {
      * holder has reached any of those rows. Name each row that a lock protects, even if the work only reads it. If the
      * call returns, the work is committed, even if a lease has ended just afterwards. A loss interrupts nothing.
      *
+     * <p>In a listener or callback after Spring's commit, the call needs a second connection from the pool.
+     *
      * @throws BusyException if the wait timeout has expired, also behind a row that a paused holder keeps locked
      * @throws StaleException if a lock was lost before the commit; you can repeat the call
      * @throws CommitUnknownException if the commit got no reply; after any other exception, nothing is committed

@@ -22,6 +22,7 @@ final class Spring {
     static final String CONNECTIONS = "jdbc.datasource.DataSourceUtils";
     private static final String JDBC_MANAGER = "jdbc.datasource.DataSourceTransactionManager";
     private static final String TEST = "test.context.transaction.TestTransaction";
+    private static final int PROPAGATION_REQUIRES_NEW = 3;
 
     // A failed search reads the whole class path, so these remember its loader, but don't keep that alive.
     private static final Set<ClassLoader> WITHOUT_TRANSACTIONS = newWeakSet();
@@ -53,6 +54,11 @@ final class Spring {
                 && (Boolean) call(THREAD, null, "isSynchronizationActive");
     }
 
+    /** Whether the thread is in afterCommit or afterCompletion. Only the latter accepts no further callbacks. */
+    boolean hasTransactionEnded() {
+        return !(Boolean) call(THREAD, null, "isSynchronizationActive") || SpringStack.isInAfterCommit();
+    }
+
     /** Whether Spring's test framework has begun a transaction around the test on this thread. */
     boolean isInTestTransaction() {
         return has(loader, TEST) && (Boolean) call(TEST, null, "isActive");
@@ -61,6 +67,16 @@ final class Spring {
     Object newManager(DataSource pool) {
         try {
             return type(JDBC_MANAGER).getConstructor(DataSource.class).newInstance(pool);
+        } catch (ReflectiveOperationException error) {
+            throw unusable(error);
+        }
+    }
+
+    /** Returns a TransactionDefinition with the propagation REQUIRES_NEW. */
+    Object requiresNew() {
+        try {
+            return type("transaction.support.DefaultTransactionDefinition").getConstructor(int.class)
+                    .newInstance(PROPAGATION_REQUIRES_NEW);
         } catch (ReflectiveOperationException error) {
             throw unusable(error);
         }

@@ -25,9 +25,13 @@ final class SpringStack {
                 .anyMatch(frame -> frame.getMethodName().equals("triggerBeforeCommit")));
     }
 
+    static boolean isInAfterCommit() {
+        return isCalledBy(CALLBACKS, "invokeAfterCommit");
+    }
+
     /** Whether the thread is in a callback that comes too late to stop the commit. */
     static boolean isCompleting() {
-        return isCalledBy(CALLBACKS, "triggerBeforeCompletion") || isCalledBy(CALLBACKS, "invokeAfterCommit");
+        return isCalledBy(CALLBACKS, "triggerBeforeCompletion") || isInAfterCommit();
     }
 
     /** Whether Spring's test framework is ending the transaction that it has begun around a test. */

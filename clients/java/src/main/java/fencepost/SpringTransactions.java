@@ -58,7 +58,7 @@ public final class SpringTransactions {
     }
 
     void refuseOpenTransaction() {
-        if (spring.isInTransaction()) {
+        if (spring.isInTransaction() && !spring.hasTransactionEnded()) {
             throw JdbcTransaction.insideTransaction();
         }
     }
@@ -94,7 +94,8 @@ public final class SpringTransactions {
                 suspended = spring.call(Spring.THREAD, null, "unbindResource", factory);
             }
 
-            status = spring.call(Spring.MANAGER, manager, "getTransaction", (Object) null);
+            // In a listener after a commit, the default would join the transaction that has ended, and never commit.
+            status = spring.call(Spring.MANAGER, manager, "getTransaction", spring.requiresNew());
             if (!(Boolean) spring.call(Spring.THREAD, null, "hasResource", pool)) {
                 throw new InvalidRequestException("the transaction manager does not share its JDBC connection, so the "
                         + "work has not run; give the EntityManagerFactory the JpaVendorAdapter of your provider");

@@ -5,6 +5,7 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 
@@ -15,8 +16,10 @@ final class TransactionLockChecks {
     public static void main(String[] args) throws Exception {
         Connection holder = begin(args[0]);
         LOCK.take(holder, Options.tryOnce());
+        leaveAtInterrupt(holder, begin(args[0]));
+
         Future<?> first = Check.onAnotherThread(() -> LOCK.take(begin(args[0]), Options.waitForever()));
-        while (!holder.createStatement().executeQuery("SELECT 1 FROM pg_locks WHERE NOT granted").next()) {
+        while (!hasWaiter(holder)) {
             Thread.sleep(20);
         }
         // Like a waiter in Python, this one never leaves the queue.
@@ -36,6 +39,26 @@ final class TransactionLockChecks {
         Check.fails(InterruptedException.class, () -> LOCK.take(holder, Options.waitAtMost(Duration.ofSeconds(30))));
         Check.that(!Thread.interrupted(), "the interrupt was reported twice");
         holder.rollback();
+    }
+
+    private static void leaveAtInterrupt(Connection holder, Connection waiter) throws Exception {
+        CompletableFuture<Thread> thread = new CompletableFuture<>();
+        Future<?> wait = Check.onAnotherThread(() -> {
+            thread.complete(Thread.currentThread());
+            LOCK.take(waiter, Options.waitForever());
+        });
+        while (!hasWaiter(holder)) {
+            Thread.sleep(20);
+        }
+
+        thread.get().interrupt();
+        Check.fails(InterruptedException.class, wait::get);
+        Check.that(!hasWaiter(holder), "the interrupted thread is still in the queue");
+        waiter.rollback();
+    }
+
+    private static boolean hasWaiter(Connection connection) throws SQLException {
+        return connection.createStatement().executeQuery("SELECT 1 FROM pg_locks WHERE NOT granted").next();
     }
 
     private static Connection begin(String url) throws SQLException {

@@ -107,6 +107,13 @@ describe("databases", { concurrency: 3, timeout: 180_000 }, () => {
     await run("java", ["-XX:TieredStopAtLevel=1", "TransactionLockChecks", `jdbc:${url}`]);
   });
 
+  const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
+  it("java: a transaction lock also leaves the queue at an interrupt of a virtual thread", { skip }, async (test) => {
+    const { url } = await new Servers(test).postgres();
+    const flags = ["-XX:TieredStopAtLevel=1", "-Dvirtual=true"];
+    await run(`${process.env.NEW_JAVA}`, [...flags, "TransactionLockChecks", `jdbc:${url}`]);
+  });
+
   it("node: migrate and fenceTable need no CLI, and keep the password out of arguments and errors", async (test) => {
     const { servers, pool, url } = await setUp(test);
     const { program, check } = await watchProgram(servers, pool, url);

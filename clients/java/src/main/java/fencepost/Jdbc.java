@@ -11,6 +11,10 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.ExecutionException;
+import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.stream.Stream;
 
@@ -43,6 +47,9 @@ final class Jdbc {
             throws SQLException, InterruptedException {
         AtomicBoolean isDone = new AtomicBoolean();
         try (PreparedStatement statement = connection.prepareStatement(script)) {
+            if (Background.isVirtual(Thread.currentThread())) {
+                return executeOnAnotherThread(statement, values);
+            }
             cancelAtInterrupt(statement, Thread.currentThread(), isDone);
             return execute(statement, values);
         } catch (SQLException error) {
@@ -97,6 +104,34 @@ final class Jdbc {
             hasRows = statement.getMoreResults();
         }
         return rows;
+    }
+
+    /**
+     * An interrupt would close a virtual thread's socket. The driver then sends no cancel, and the server doesn't
+     * notice while it waits for a lock, so the statement would stay in the queue, and keep its transaction's locks.
+     */
+    private static List<Map<String, String>> executeOnAnotherThread(PreparedStatement statement, Collection<?> values)
+            throws SQLException {
+        Future<List<Map<String, String>>> reply = Background.submitForCaller(() -> execute(statement, values));
+        boolean isInterrupted = false;
+        try {
+            while (true) {
+                try {
+                    return reply.get(CHECK_INTERRUPT_MS, TimeUnit.MILLISECONDS);
+                } catch (InterruptedException | TimeoutException noReply) {
+                    isInterrupted |= noReply instanceof InterruptedException;
+                }
+                if (isInterrupted) {
+                    Background.execute(() -> cancel(statement)); // each time, as the statement may not have begun
+                }
+            }
+        } catch (ExecutionException failed) {
+            throw failed.getCause() instanceof SQLException error ? error : new SQLException(failed.getCause());
+        } finally {
+            if (isInterrupted) {
+                Thread.currentThread().interrupt();
+            }
+        }
     }
 
     /** A platform thread that waits for the driver ignores interrupts, so the timer looks for them. */

@@ -44,8 +44,8 @@ final class FencedConnectionChecks {
             db.commit();
             return null;
         });
-        List<Use> endings = List.of(Connection::rollback, Connection::commit, Connection::close,
-                db -> db.setAutoCommit(true), db -> db.unwrap(Connection.class).rollback());
+        List<Use> endings = List.of(Connection::commit, Connection::close,
+                db -> db.setAutoCommit(true), db -> db.unwrap(Connection.class).commit());
         for (Use ending : endings) {
             abortsAndCommitsNothing(db -> {
                 write(db);
@@ -54,9 +54,15 @@ final class FencedConnectionChecks {
             });
         }
         abortsAndCommitsNothing(db -> {
-            Check.fails(SQLException.class, db::rollback);
+            Check.fails(SQLException.class, db::commit);
             throw new IllegalStateException("the work's own error");
         });
+        String message = abortsAndCommitsNothing(db -> {
+            Check.fails(SQLException.class, db::commit);
+            db.close();
+            return null;
+        });
+        Check.that(message.contains("has called commit"), message);
 
         locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
             db.setAutoCommit(false);
@@ -67,6 +73,32 @@ final class FencedConnectionChecks {
             return write(db);
         });
         Check.equal(committedWrites(), 1);
+    }
+
+    void rollbacks() throws Exception {
+        Check.fails(ArithmeticException.class, () -> locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
+            try {
+                return db.createStatement().execute("SELECT 1 / 0");
+            } catch (SQLException error) {
+                db.rollback();
+                db.createStatement().execute("UPDATE orders SET total = 0");
+                write(db);
+                throw new ArithmeticException("the work's own error");
+            }
+        }));
+        Check.equal(committedWrites(), 0);
+
+        String message = abortsAndCommitsNothing(db -> {
+            write(db);
+            db.rollback();
+            return write(db);
+        });
+        Check.that(message.contains("has called rollback"), message);
+        abortsAndCommitsNothing(db -> {
+            db.rollback();
+            write(db);
+            return db.createStatement().execute("COMMIT");
+        });
     }
 
     void sharedConnection() throws Exception {
@@ -91,11 +123,12 @@ final class FencedConnectionChecks {
         Check.equal(committedWrites(), 2);
     }
 
-    private void abortsAndCommitsNothing(FencedWork<?, RuntimeException> work) throws SQLException {
+    private String abortsAndCommitsNothing(FencedWork<?, RuntimeException> work) throws SQLException {
         Check.Step call = () -> locks.fenced(pool, ROWS, Options.tryOnce(), work);
-        String code = Check.fails(FencepostException.class, call).code();
+        FencepostException error = Check.fails(FencepostException.class, call);
         Check.equal(committedWrites(), 0);
-        Check.equal(code, "aborted");
+        Check.equal(error.code(), "aborted");
+        return error.getMessage();
     }
 
     private int write(Connection db) throws SQLException {

@@ -129,6 +129,7 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
 
   const connectionChecks = {
     endings: "fenced commits nothing once its work has tried to end the transaction",
+    rollbacks: "fenced commits nothing after its work has rolled back, and passes on the work's own error",
     sharedConnection: "fenced refuses a shared connection whose transaction holds a transaction lock",
   };
   for (const [check, promise] of Object.entries(connectionChecks)) {

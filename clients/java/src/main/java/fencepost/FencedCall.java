@@ -128,12 +128,12 @@ final class FencedCall {
         List<String> fences = List.of(NamedRow.declaration("write", locks, held));
         try (Transaction transaction = spring == null ? JdbcTransaction.begin(pool) : spring.begin()) {
             Connection connection = transaction.connection();
-            Jdbc.query(connection, Sql.DECLARE + "; " + Sql.FORBID_COMMIT, fences);
+            WorkConnection guarded = new WorkConnection(connection, fences);
+            guarded.prepare();
             held.check();
             if (Thread.interrupted()) {
                 throw new InterruptedException();
             }
-            WorkConnection guarded = new WorkConnection(connection);
             T result = guarded.run(work);
             if (result instanceof Future<?> future ? !future.isDone() : result instanceof CompletionStage) {
                 throw new InvalidRequestException("the fenced work has returned a future, which would run outside the "

@@ -8,8 +8,9 @@ import java.sql.SQLException;
 public interface FencedWork<T, E extends Exception> {
     /**
      * Does the work on this connection. In Spring, your templates and repositories use the same transaction. To roll it
-     * back, throw an exception, because {@code commit}, {@code close}, {@code setAutoCommit(true)} and a
-     * {@code rollback} without a savepoint are refused, and make the call fail with the code {@code aborted}.
+     * back, throw an exception, because {@code commit}, {@code close} and {@code setAutoCommit(true)} are refused, and
+     * make the call fail with the code {@code aborted}. After a {@code rollback} without a savepoint, nothing is
+     * committed either, and the call fails with your own exception, or with that code if you return normally.
      */
     T run(Connection transaction) throws E, SQLException, InterruptedException;
 }

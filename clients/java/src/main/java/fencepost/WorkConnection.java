@@ -5,20 +5,32 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.List;
 
 /**
  * Keeps the work of {@code fenced} from ending its transaction, by giving it a proxy of the connection. The server
  * refuses a commit by itself, but not after a rollback, so the work could commit writes although its call fails.
+ *
+ * <p>A rollback does pass, because helpers call it just before they throw their own error. Whatever follows it runs in
+ * a new transaction that cannot commit.
  */
 final class WorkConnection {
     private static final String INVALID_TRANSACTION_TERMINATION = "2D000";
 
     private final Connection connection;
-    /** Null unless the work has tried to end the transaction. */
+    private final List<String> fences;
+    /** The first call that was refused, or null. Later ones mostly come from cleaning up after it. */
     private volatile SQLException refusal;
+    private volatile boolean hasRolledBack;
 
-    WorkConnection(Connection connection) {
+    WorkConnection(Connection connection, List<String> fences) {
         this.connection = connection;
+        this.fences = fences;
+    }
+
+    /** Shows the fences to the tables, and makes the server refuse a commit of this transaction. */
+    void prepare() throws SQLException {
+        Jdbc.query(connection, Sql.DECLARE + "; " + Sql.FORBID_COMMIT, fences);
     }
 
     /** Runs the work. If that fails after a refusal, the refusal is the reason, however the work has wrapped it. */
@@ -28,16 +40,18 @@ final class WorkConnection {
             return work.run((Connection) Proxy.newProxyInstance(getClass().getClassLoader(), types, this::invoke));
         } catch (Exception error) {
             if (refusal != null && !(error instanceof InterruptedException)) {
-                throw aborted(error);
+                throw aborted(refusal.getMessage(), error);
             }
             throw error;
         }
     }
 
-    /** Throws if the work has swallowed a refusal. Call it last, since Spring's callbacks can use the proxy too. */
+    /** Throws after a refusal or a rollback. Call it last, since Spring's callbacks can use the proxy too. */
     void check() {
         if (refusal != null) {
-            throw aborted(refusal);
+            throw aborted(refusal.getMessage(), refusal);
+        } else if (hasRolledBack) {
+            throw aborted(describe("rollback"), null);
         }
     }
 
@@ -45,14 +59,18 @@ final class WorkConnection {
         String name = method.getName();
         boolean endsTransaction = switch (name) {
             case "commit", "close" -> true;
-            case "rollback" -> arguments == null; // or else it has a savepoint
             case "setAutoCommit" -> (Boolean) arguments[0];
             default -> false;
         };
         if (endsTransaction) {
-            refusal = new SQLException("the fenced work has called " + name + " on its connection",
-                    INVALID_TRANSACTION_TERMINATION);
-            throw refusal;
+            SQLException error = new SQLException(describe(name), INVALID_TRANSACTION_TERMINATION);
+            refusal = refusal == null ? error : refusal;
+            throw error;
+        } else if (name.equals("rollback") && arguments == null) { // or else it has a savepoint
+            hasRolledBack = true;
+            connection.rollback();
+            prepare();
+            return null;
         } else if (name.equals("equals")) {
             return proxy == arguments[0];
         } else if (name.equals("unwrap") && arguments[0] == Connection.class) {
@@ -66,8 +84,12 @@ final class WorkConnection {
         }
     }
 
-    private FencepostException aborted(Exception cause) {
-        return new FencepostException("aborted", refusal.getMessage() + ", so nothing was committed; leave the end of "
+    private static String describe(String method) {
+        return "the fenced work has called " + method + " on its connection";
+    }
+
+    private static FencepostException aborted(String reason, Exception cause) {
+        return new FencepostException("aborted", reason + ", so nothing was committed; leave the end of "
                 + "the transaction to fenced, and throw an exception to roll it back", cause);
     }
 }

@@ -18,7 +18,7 @@ use fencepost_core::{
 };
 use serde::{Deserialize, Serialize};
 
-use super::{Job, Jobs, Pause, Run, TickLog, loaded::ROLLOUT_MS};
+use super::{Job, Jobs, MAX_JOBS, Pause, Run, TickLog, loaded::ROLLOUT_MS};
 use crate::cell::Edit;
 
 /// Through how many further edits a reader looks for a success.
@@ -63,6 +63,17 @@ impl Jobs {
             Some(Replaced { by: new.to_string(), at_unix_ms, paused_until_unix_ms, succeeded_unix_ms: None }),
         )
         .await
+    }
+
+    /// For `fencepost cron`: gives up the place of a retired job in a list that is more than half full, since an edit of
+    /// each line would otherwise leave no room for the successors. Returns whether it has done so.
+    #[doc(hidden)]
+    pub async fn make_room(&self, old: &LockName) -> Result<bool, Error> {
+        let is_crowded = self.names()?.read().await?.is_some_and(|names| names.len() > MAX_JOBS / 2);
+        if is_crowded && self.get(old.as_str()).await?.is_retired(wall_unix_ms(&*self.client.clock)) {
+            return self.unlist(old).await;
+        }
+        Ok(false)
     }
 
     /// For `fencepost cron`: the pause that the successor of `old` has inherited, while it lasts.

@@ -74,7 +74,11 @@ pub(super) async fn store(
         let entry = &crontab.entries[new];
         // The store must expect the new job before it stops expecting the old one.
         job::scheduled(locks, entry)?.outlook().await?;
-        jobs.replace(&LockName::new(old)?, &LockName::new(new)?, entry.loaded_unix_ms).await?;
+        let old = LockName::new(old)?;
+        jobs.replace(&old, &LockName::new(new)?, entry.loaded_unix_ms).await?;
+        if jobs.make_room(&old).await? {
+            job::scheduled(locks, entry)?.outlook().await?; // a full list has refused it before
+        }
     }
 
     // This comes last, so that the next host repeats the steps above if this one dies.

@@ -1,5 +1,6 @@
 //! Edits of lines without `--name`, and trials of new lines.
 
+use fencepost::jobs::MAX_JOBS;
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -196,4 +197,19 @@ fn a_failed_trial_of_a_new_line_raises_no_alarm() {
     write(&world, "# fencepost: --name known\n@yearly false");
     by_hand(&world, "known", &[]).ended().with_code(1);
     world.finish(&["jobs", "--check"]).with_code(79);
+}
+
+#[test]
+#[ignore = "timed; alone"]
+fn an_edited_line_gets_the_place_of_its_old_job_in_a_full_list() {
+    let world = World::new();
+    let others = String::from_iter((1..MAX_JOBS).map(|number| format!("@yearly true {number}\n")));
+    write(&world, &format!("{others}@yearly echo one"));
+    let host = Host::start(&world, &[]);
+    let listed = || world.finish(&["jobs", "--json"]).with_code(0).stdout;
+    eventually(|| listed().matches("\"next_due_unix_ms\"").count() == MAX_JOBS);
+
+    write(&world, &format!("{others}@yearly echo two"));
+    reload(&host);
+    assert_eq!(listed().matches("\"next_due_unix_ms\"").count(), MAX_JOBS);
 }

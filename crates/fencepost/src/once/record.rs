@@ -109,9 +109,8 @@ pub(super) async fn keep_detached(
     value: serde_json::Result<Json>,
 ) -> Result<Result<(), NotKept>, Error> {
     let lock = holding.name();
-    let owner = Some(holding.owner);
-    let (_, states) = cell.raw.with_retries(|| client.store.inspect(Some(lock))).await.map_err(Error::not_applied)?;
-    let holder = states.into_iter().flat_map(|state| state.holders).find(|holder| holder.owner == owner);
+    let find_holder = || client.store.find_holder(lock, &holding.owner);
+    let (_, holder) = cell.raw.with_retries(find_holder).await.map_err(Error::not_applied)?;
     let Some(Holder { claimant: by, expires_in, .. }) = holder else {
         // An earlier call may have stored the result and released the lease.
         if let Some(record) = cell.read().await? {

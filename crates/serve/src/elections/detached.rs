@@ -144,6 +144,10 @@ impl App {
         let election = self.locks.election(name.as_str())?;
         self.leaderships.note_end(name, owner);
         let withdraw = || async {
+            // The usual case needs no listing, which would have all the candidates.
+            if self.locks.store().find_holder(name, owner).await?.is_some() {
+                return election.withdraw(term).await;
+            }
             let states = self.locks.store().inspect(Some(name)).await?;
             match states.first().and_then(|state| state.holders.first()) {
                 // Everybody can read the term, so it proves nothing.

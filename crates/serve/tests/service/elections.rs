@@ -3,13 +3,18 @@
 use std::{
     io::{self, Write},
     net::TcpStream,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use fencepost::{LockName, Locks};
+use fencepost::{
+    LockName, Locks, Ttl,
+    claim::{Claim, Claimant, Holding, Patience},
+    lock::Owner,
+};
 use fencepost_serve::LeaderPage;
 use fencepost_servers::{RedisServer, eventually};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::world::World;
 
@@ -80,4 +85,35 @@ async fn the_page_of_a_candidate_says_since_when_another_program_leads() {
     };
     eventually(|| !leader().is_null());
     assert!(leader()["since_unix_ms"].is_u64(), "{}", leader());
+}
+
+#[test]
+#[ignore = "needs Redis"]
+fn a_resignation_and_a_result_do_not_read_those_who_wait() {
+    const WAITERS: usize = 200;
+    let server = RedisServer::start();
+    let world = World::on(&server.url());
+    let sent = || -> usize {
+        let stats = server.cli(&["INFO", "stats"]);
+        stats.lines().find_map(|line| line.strip_prefix("total_net_output_bytes:")).unwrap().trim().parse().unwrap()
+    };
+
+    let elected = world.post("/v1/elections/e/campaign", "").json();
+    let begun = world.post("/v1/once/key/begin", "").json();
+    for (lock, path, body) in [
+        ("e", "/v1/elections/e/resign", json!({ "owner": elected["owner"], "term": elected["term_str"], "word": "" })),
+        ("once/key", "/v1/once/key/keep", json!({ "owner": begun["owner"], "result": 1 })),
+    ] {
+        let store = world.locks.store();
+        for _ in 0..WAITERS {
+            let holding = Holding::exclusive(LockName::new(lock).unwrap(), Owner::random().unwrap());
+            let claim = Arc::new(Claim { holding, ttl: Ttl::DEFAULT, claimant: Arc::new(Claimant::here()) });
+            _ = world.runtime.block_on(store.claim(&claim, Patience::Queue)).unwrap();
+        }
+        let before = sent();
+        let answer = world.post(path, &body.to_string());
+        assert!(answer.status < 300, "{answer:?}");
+        let bytes = sent() - before;
+        assert!(bytes < 50 * WAITERS, "{path} has read {bytes} bytes");
+    }
 }

@@ -19,7 +19,11 @@ use fencepost_core::{
     name::LockName,
     purpose::{Correctness, Purpose},
 };
-use futures_util::future::{join_all, select_all};
+use futures_util::{
+    StreamExt,
+    future::{join_all, select_all},
+    stream::FuturesUnordered,
+};
 
 use crate::{
     lease::Lease,
@@ -136,19 +140,26 @@ impl<P: Purpose> SeveralRequest<P> {
             }
         }
 
+        let mut losses = FuturesUnordered::new();
         for name in names {
             let options = LeaseOptions { wait: rest(), ..self.options.clone() };
             let lock = name.clone();
             let taking = acquire_lease(client.clone(), options, |owner| Holding::exclusive(name, owner));
-            let attempt = if several.leases.is_empty() {
-                taking.await?
-            } else {
-                let store = client.store.capabilities().store;
-                several.run(taking).await.map_err(|lost| lost_while_waiting(several, lost, &lock).in_store(store))??
+            let attempt = tokio::select! {
+                biased;
+                Some((lost, reason)) = losses.next() => {
+                    let error = lost_while_waiting(several, reason, &lock).on_lock(&lost);
+                    return Err(error.in_store(client.store.capabilities().store));
+                }
+                attempt = taking => attempt?,
             };
 
             match attempt {
-                Attempt::Acquired(lease) => several.leases.push(lease),
+                Attempt::Acquired(lease) => {
+                    let watcher = lease.watcher();
+                    losses.push(async move { (lock, watcher.lost().await) });
+                    several.leases.push(lease);
+                }
                 Attempt::Busy(busy) => return Ok(Some(Contention { lock: Some(lock), ..busy })),
             }
         }
@@ -269,12 +280,10 @@ impl<P: Purpose> Several<P> {
 }
 
 /// The error for a caller whose work has not begun.
-fn lost_while_waiting<P: Purpose>(held: &Several<P>, lost: Error, wanted: &LockName) -> Error {
-    let ErrorKind::Lost(reason) = lost.kind() else { return lost };
+fn lost_while_waiting<P: Purpose>(held: &Several<P>, reason: LossReason, wanted: &LockName) -> Error {
     let message =
         format!("the lease was lost while the client waited for the lock {wanted:?}: {}", held.explain(reason));
-    Error::new(lost.kind(), Operation::Run, message)
-        .about(lost.lock())
+    Error::new(ErrorKind::Lost(reason), Operation::Run, message)
         .advise("the client releases all of these locks, so request them again")
 }
 

@@ -1,6 +1,17 @@
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::{Duration, SystemTime},
+};
 
-use fencepost::{Correctness, ErrorKind, LockName, Locks, claim::LossReason, clock::BootClock};
+use fencepost::{
+    Correctness, ErrorKind, LockName, Locks,
+    claim::LossReason,
+    clock::{BootClock, Clock, Moment},
+    store::BoxFuture,
+};
 
 use crate::{
     faults::{Call, Fate, Faulty},
@@ -49,4 +60,37 @@ async fn more_than_the_store_takes_in_one_step_are_taken_one_after_the_other() {
     let _busy = held(locks.lock("c").attempt().await.unwrap());
     let attempt = locks.several(["a", "b", "c"]).wait(Duration::ZERO).attempt().await.unwrap();
     assert!(attempt.acquired().is_none(), "all or nothing");
+}
+
+/// Counts the alarms that a client sets.
+#[derive(Debug, Default)]
+struct CountingClock(AtomicUsize);
+
+impl Clock for CountingClock {
+    fn now(&self) -> Moment {
+        BootClock.now()
+    }
+
+    fn sleep_until(&self, until: Moment) -> BoxFuture<'static, ()> {
+        self.0.fetch_add(1, Relaxed);
+        BootClock.sleep_until(until)
+    }
+
+    fn wall(&self) -> SystemTime {
+        BootClock.wall()
+    }
+}
+
+#[tokio::test]
+async fn locks_that_are_taken_one_by_one_are_each_watched_once() {
+    const MANY: usize = 200;
+    let clock = Arc::new(CountingClock::default());
+    let store = Faulty::new("one-by-one", clock.clone(), |call| match call {
+        Call::Claim(claim) if claim.holding.wants().len() > 1 => Fate::Refused(ErrorKind::Unsupported),
+        _ => Fate::Answered,
+    });
+    let locks = store.await.locks(clock.clone());
+    let several = locks.several((0..MANY).map(|number| number.to_string())).await.unwrap();
+    assert_eq!(several.leases().len(), MANY);
+    assert!(clock.0.load(Relaxed) < 5 * MANY, "{clock:?}");
 }

@@ -63,6 +63,7 @@ export class NamedRow {
       const problem = `the key of ${table} is too large for a number, so it may be rounded to that of another row`;
       throw failure("invalid", `${problem}; keep it as a string or a bigint, also in the lock's name`);
     }
+    if (typeof missingOk !== "boolean") throw failure("invalid", "missingOk must be true or false");
     this.lock = lock;
     this.table = table;
     this.order = [lock, table, ...this.#values].join("\0");

@@ -5,7 +5,7 @@ import { type FencepostError, failure } from "./errors.js";
 
 const LEADING_COMMENTS = /^(\s*(--.*|\/\*[\s\S]*?\*\/))*/;
 /** A rollback to a savepoint leaves the transaction open. */
-const ENDS_TRANSACTION = /^\s*(commit|end|abort|rollback(?![^;]*\bto\b))\b/i;
+const ENDS_TRANSACTION = /^\s*(commit|end|abort|rollback(?!(\s+work|\s+transaction)?\s+to\b))\b/i;
 const ONLY_ROLLBACK = /^\s*rollback[\s;]*$/i;
 
 type Work<T> = (transaction: unknown) => Promise<T>;
@@ -26,7 +26,14 @@ export function lendPg<T>(client: PgConnection, session: DrizzleSession | undefi
     const text = Object(args[0]).text ?? args[0];
     const isDrizzlesOwn = session && !loan.isOpen && /^(begin|commit|rollback)$/.test(text);
     if (isDrizzlesOwn) return Promise.resolve({ rows: [] });
-    loan.admit(text);
+    try {
+      loan.admit(text);
+    } catch (refusal) {
+      // Our caller may be another callback of pg, where an exception would end the process.
+      const callback = args.find((each) => typeof each === "function");
+      if (!callback) throw refusal;
+      return queueMicrotask(() => callback(refusal));
+    }
     if (Object(args[0]).submit) loan.cursors.push(args[0] as Cursor);
     return Reflect.apply(client.query, client, args);
   };

@@ -106,6 +106,7 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
       [/"Orders".*database spells/, () => locks.fenced(pool, { ...ORDER, table: "Orders" }, noWork)],
       [/"orderId".*database spells/, () => locks.fenced(pool, { ...ORDER, key: { orderId: 1 } }, noWork)],
       [/add \.execute/, () => locks.fenced(kysely, ORDER, (tx) => tx.updateTable("orders").set({ total: 1 }))],
+      [/true or false/, () => locks.fenced(pool, { ...ORDER, missingOk: "false" as never }, noWork)],
       [/withLock/, () => untyped(locks.lock, "a", {}, noWork)],
       [/withSeveral/, () => untyped(locks.several, ["a"], {}, noWork)],
       [/withLeadership/, () => untyped(locks.campaign, "a", noWork)],
@@ -146,6 +147,7 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
         " rollback;",
         "END",
         "ABORT",
+        "ROLLBACK -- to the start",
         "ROLLBACK AND CHAIN",
         "-- undo\n/* all */ROLLBACK",
         `ROLLBACK; ${INSERT}`,
@@ -160,6 +162,11 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
       const helper: Work = (send) => send("ROLLBACK").then(() => Promise.reject(outOfStock));
       await assert.rejects(call(helper), outOfStock);
     }
+
+    // An exception in a callback of pg would end the process.
+    const withCallbacks = (tx: pg.PoolClient) =>
+      new Promise((done) => tx.query(INSERT, () => tx.query("COMMIT", done)));
+    await assert.rejects(locks.fenced(pool, ORDER, withCallbacks), { code: "aborted" });
   });
 
   it("node: a cursor or a stream that the work leaves open does not hold the call up", {

@@ -2,6 +2,8 @@
 
 /** The `code` of the error with which a channel reports a service that is too old for this client. */
 export const OUTDATED = "outdated";
+/** The path of the requests that a channel sends ahead of all others. */
+export const RENEWALS = "/v1/leases/renew";
 
 export interface RawRequest {
   method: "GET" | "POST";

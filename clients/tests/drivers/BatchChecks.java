@@ -11,6 +11,9 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
 import java.util.stream.IntStream;
 
 /** How the Java client renews and takes many locks. */
@@ -69,6 +72,27 @@ final class BatchChecks {
         Check.that(added <= 40, "the releases have needed " + added + " more threads");
         Check.that(took.toSeconds() < 15, "close has waited for each release in turn: " + took);
         Check.eventually(() -> Check.cli("--json ls").strip().equals("[]"));
+    }
+
+    /** The test delays each reply, so the releases together take longer than one of them may. */
+    void slowReleases() throws Exception {
+        locks.several(names("a", 100), FOREVER.shared().ttl(Duration.ofMinutes(10))).close();
+        Runtime.getRuntime().halt(0); // closing the client would finish the releases
+    }
+
+    /** It needs virtual threads. The service is shared, so each request that is open has a connection. */
+    void burst() throws Exception {
+        Lease held = locks.lock("held", SHORT_TTL.checkManually());
+        ExecutorService threads =
+                (ExecutorService) Executors.class.getMethod("newVirtualThreadPerTaskExecutor").invoke(null);
+        List<Future<String>> calls = names("a", 8000).stream()
+                .map(name -> threads.submit(() -> locks.withLock(name, FOREVER, Lease::name)))
+                .toList();
+        for (Future<String> call : calls) {
+            call.get();
+        }
+        held.check();
+        held.close();
     }
 
     /** The test drops the reply to the first renewal, for which the client waits 10 s. */

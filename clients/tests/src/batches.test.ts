@@ -2,6 +2,7 @@
 
 import assert from "node:assert/strict";
 import { once } from "node:events";
+import { Agent } from "node:http";
 import { describe, it } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost, type Lease } from "fencepost";
@@ -61,6 +62,29 @@ describe("batches in Node", { concurrency: true, timeout: 180_000 }, () => {
       await eventually(() => paths.length > 1);
     });
     assert.deepEqual(paths, ["/v1/leases/take?protocol=2", "/v1/leases/renew", "/v1/leases/release"]);
+  });
+
+  it("batches: a burst of calls opens few connections to a shared service, and waiters hold nobody up", async (test) => {
+    const service = await new Servers(test).service("memory:burst");
+    const agent = new Agent({ keepAlive: true });
+    test.after(() => agent.destroy());
+    const connections = test.mock.method(agent, "createConnection").mock;
+    await using locks = new Fencepost(service.url, { token: TOKEN, agent });
+
+    const stop = new AbortController();
+    const calls = numbers(2000).map((name) => locks.withLock(name, String));
+    const cancelled = locks.lock("cancelled", { signal: stop.signal });
+    stop.abort();
+    await assert.rejects(cancelled, { name: "AbortError" });
+    const atOnce = connections.callCount();
+    await Promise.all(calls);
+    assert(atOnce < 200, `it has opened ${atOnce} connections`);
+    assert.deepEqual(await locks.holders("cancelled"), []);
+
+    const held = await locks.lock("busy");
+    const waiters = numbers(300).map(() => locks.withLock("busy", String));
+    await locks.withLock("free", String);
+    await Promise.all([held.release(), ...waiters]);
   });
 
   it("batches: a busy one among several locks is named, on a store that takes them one by one too", async (test) => {

@@ -48,6 +48,18 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.deepEqual(paths, ["/v1/leases/take"]);
   });
 
+  it("java: several waits for all its releases while the service answers", async (test) => {
+    const { servers, store, java } = await setUp(test);
+    let releases = 0;
+    const { url } = await relay(test, await servers.service(store), (request, reply, socket) => {
+      if (!request.includes("/release")) return socket.write(reply);
+      releases++;
+      return setTimeout(() => socket.write(reply), 1500);
+    });
+    await java(["BatchChecks", "slowReleases", url, TOKEN]);
+    assert.equal(releases, 100);
+  });
+
   const batchChecks = {
     stalledReleases:
       "several releases 1,000 single locks with a few threads, and waits only once for a stalled service",
@@ -267,6 +279,14 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     const { store, java } = await setUp(test);
     const { stdout, stderr } = await java(["Manual", "all", store, ""]);
     assert.deepEqual([stdout, stderr], ["shipped\nshipped\nGPU 0\nshipped\nreported\n", ""]);
+  });
+});
+
+// It needs both cores, so it runs after the others.
+describe("Java under load", { skip: !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all" }, () => {
+  it("java: a burst of 8,000 calls to a shared service costs no lease (r1)", async (test) => {
+    const { servers, store, java } = await setUp(test, process.env.NEW_JAVA);
+    await java(["BatchChecks", "burst", (await servers.service(store)).url, TOKEN]);
   });
 });
 

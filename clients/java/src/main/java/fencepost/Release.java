@@ -11,7 +11,7 @@ final class Release {
      * If another release has given up within the last {@link #RECENTLY_MS}, this one makes a single short attempt.
      * Otherwise the waits of nested blocks would add up to more than Docker allows for a stop.
      */
-    private static final long SHORT_TIMEOUT_MS = 500;
+    static final long SHORT_TIMEOUT_MS = 500;
     private static final long RECENTLY_MS = 2000;
     private static final long BACKGROUND_PAUSE_MS = 2000;
 
@@ -64,16 +64,11 @@ final class Release {
         }
     }
 
-    /** Returns how long the release of a lock can keep its caller waiting, including its last attempt. */
-    static long longestWaitMs(Transport transport) {
-        return (hasGivenUpRecently(transport) ? 0 : TIMEOUT_MS) + SHORT_TIMEOUT_MS;
-    }
-
     static void warnOfFailure(String name, FencepostException error) {
         Log.warn(name + " may stay locked until its TTL is over: " + error.getMessage());
     }
 
-    private static boolean hasGivenUpRecently(Transport transport) {
+    static boolean hasGivenUpRecently(Transport transport) {
         Stopwatch sinceGaveUp = transport.sinceReleaseGaveUp;
         return sinceGaveUp != null && sinceGaveUp.elapsedMs() < RECENTLY_MS;
     }

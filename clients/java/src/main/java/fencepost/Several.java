@@ -192,7 +192,7 @@ public final class Several implements AutoCloseable {
         return leases.size() == 1 ? leases.get(0).end() : endEach();
     }
 
-    /** Waits only as long as for one release, since a stalled service would otherwise add up their timeouts. */
+    /** Waits only until one release gives up, since a stalled service would otherwise add up their timeouts. */
     private LeaseLostException endEach() {
         AtomicReference<LeaseLostException> firstLoss = new AtomicReference<>();
         CountDownLatch pending = new CountDownLatch(leases.size());
@@ -213,9 +213,10 @@ public final class Several implements AutoCloseable {
             });
         }
 
-        Stopwatch began = new Stopwatch();
-        long limitMs = Release.longestWaitMs(transport);
-        Uninterruptibly.call(() -> pending.await(limitMs - began.elapsedMs(), TimeUnit.MILLISECONDS));
+        boolean isDone;
+        do {
+            isDone = Uninterruptibly.call(() -> pending.await(Release.SHORT_TIMEOUT_MS, TimeUnit.MILLISECONDS));
+        } while (!isDone && !Release.hasGivenUpRecently(transport));
         return firstLoss.get();
     }
 }

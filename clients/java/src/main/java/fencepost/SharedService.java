@@ -21,6 +21,9 @@ final class SharedService implements Service {
     private final HttpClient http;
     private final String url;
     private final String token;
+    /** The requests for locks have their own, so that no release or cancellation waits behind them. */
+    private final Pacer acquisitions = new Pacer();
+    private final Pacer others = new Pacer();
 
     SharedService(HttpClient http, String url, String token) {
         if (token != null && !token.matches("[!-~]+")) {
@@ -43,14 +46,22 @@ final class SharedService implements Service {
 
     @Override
     public Response send(Request request, byte[] body) throws IOException, InterruptedException {
-        return request.id() == null ? exchange(request, body) : onAnotherThread(() -> exchange(request, body));
+        if (request.path().equals(RenewalBatch.PATH)) {
+            return exchange(request, body);
+        }
+        Runnable leave = (request.id() == null ? others : acquisitions).enter();
+        try {
+            return request.id() == null ? exchange(request, body) : onAnotherThread(() -> exchange(request, body));
+        } finally {
+            leave.run();
+        }
     }
 
     @Override
     public void cancel(String requestId) throws InterruptedException {
         byte[] body = ("{\"request\":\"" + requestId + "\"}").getBytes(StandardCharsets.UTF_8);
         try {
-            exchange(new Request("cancel", null, null, CANCEL_TIMEOUT_MS, null), body);
+            send(new Request("cancel", null, null, CANCEL_TIMEOUT_MS, null), body);
         } catch (IOException unreachable) {
             return; // the caller tries again
         }

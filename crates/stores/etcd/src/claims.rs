@@ -58,7 +58,8 @@ pub(crate) struct ToWatch {
 /// A grant that this client detaches, so that other clients can renew and release it.
 #[derive(Debug)]
 pub(crate) struct ToDetach {
-    /// One for each lock of the claim.
+    pub(crate) locks: Vec<LockName>,
+    /// One for each of those locks.
     pub(crate) keys: Vec<Vec<u8>>,
     /// The revision that created them.
     pub(crate) created: i64,
@@ -218,6 +219,7 @@ impl Claims {
         let entry = state.entries.get(&holding.owner)?;
         let Stage::Held { since, created, .. } = entry.stage else { return None };
         Some(ToDetach {
+            locks: entry.locks().map(|lock| lock.name.clone()).collect(),
             keys: state.keys_of(entry, &self.keys).collect(),
             created,
             session: entry.session.clone(),

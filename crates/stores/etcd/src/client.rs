@@ -1,16 +1,28 @@
 //! The state that all operations of one client share.
 
 use std::{
+    collections::HashMap,
     fmt,
     sync::{Arc, atomic::AtomicBool},
 };
 
-use fencepost_core::{batches::RenewalLimit, claim_path::PathChoice, clock::Clock, error::Error, name::Namespace};
+use fencepost_core::{
+    batches::RenewalLimit, claim_path::PathChoice, clock::Clock, error::Error, name::Namespace, owner::Owner,
+};
 use tokio::sync::Semaphore;
 
 use crate::{
-    api::MAX_TXN_OPS, batch::BatchSender, claims::Claims, config::EtcdConfig, connection::Connection, keys::Keys,
-    listener::Listener, sessions::Sessions,
+    api::{KeyValue, MAX_TXN_OPS},
+    batch::BatchSender,
+    claims::Claims,
+    config::EtcdConfig,
+    connection::Connection,
+    keys::Keys,
+    known_keys::KnownKeys,
+    listener::Listener,
+    record::Record,
+    sessions::Sessions,
+    shared_reads::SharedReads,
 };
 
 /// How many claims ask at once for a place behind other claims of this client.
@@ -20,12 +32,18 @@ pub(crate) const RENEWED_TOGETHER: usize = MAX_TXN_OPS - 3;
 /// The number of full batches of renewals that may be in flight at once.
 const RENEWING: usize = 8;
 
+/// What a scan of one lock has found. An owner token has one claim, unless several clients have claimed with it.
+pub(crate) type ClaimsByOwner = HashMap<Owner, Vec<(KeyValue, Record)>>;
+
 pub(crate) struct Client {
     pub(crate) connection: Arc<Connection>,
     pub(crate) batches: BatchSender,
     pub(crate) choice: PathChoice,
     pub(crate) keys: Keys,
     pub(crate) claims: Arc<Claims>,
+    pub(crate) known_keys: KnownKeys,
+    pub(crate) scans_of_holders: SharedReads<Arc<ClaimsByOwner>>,
+    pub(crate) scans_of_claims: SharedReads<Arc<ClaimsByOwner>>,
     pub(crate) sessions: Arc<Sessions>,
     pub(crate) listener: Listener,
     pub(crate) clock: Arc<dyn Clock>,
@@ -55,6 +73,9 @@ impl Client {
             choice,
             keys,
             claims,
+            known_keys: KnownKeys::default(),
+            scans_of_holders: SharedReads::default(),
+            scans_of_claims: SharedReads::default(),
             sessions,
             listener,
             clock,

@@ -17,6 +17,8 @@ use crate::{
     api::{created_by, move_to, put, revision_of, txn_if},
     client::Client,
     failure::{self, Failure},
+    known_keys::KnownKey,
+    place::ClaimKey,
     queue::why_lost,
     record::Record,
     sessions::whole_seconds,
@@ -56,5 +58,9 @@ pub(crate) async fn detach(client: &Client, claim: &Claim) -> Result<Option<Rene
         return Ok(Some(Renewal::Lost(LossReason::Expired)));
     };
     client.listener.forget_holder(watches);
+    for (name, key) in held.locks.iter().zip(held.keys) {
+        let known = KnownKey { claim: ClaimKey { key, created: held.created }, holds: true };
+        client.known_keys.insert(name, owner, known, client.clock.now());
+    }
     Ok(Some(Renewal::Renewed { counted_from, ttl: Duration::from_secs(ttl) }))
 }

@@ -7,6 +7,8 @@ use fencepost_core::{
     fence::Fence,
     listing::{FirstNames, Page, PageRequest},
     name::LockName,
+    owner::Owner,
+    store::holder_among,
 };
 use futures_util::future::join_all;
 
@@ -14,6 +16,7 @@ use crate::{
     api::{KeyValue, below},
     client::Client,
     failure::Failure,
+    lookup,
     queue::{Queue, scan},
     release::delete_claims,
 };
@@ -27,6 +30,13 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
     let mut states = states(client, vec![(name.clone(), Queue::read(client, name).await?)]).await?;
     states.retain(LockState::is_in_use);
     Ok(states)
+}
+
+/// One holder of a lock, as [`inspect`] would list it.
+pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Failure> {
+    let holders = Vec::from_iter(lookup::holder(client, name, owner).await?);
+    let queue = Queue { holders, waiters: Vec::new() };
+    Ok(holder_among(states(client, vec![(name.clone(), queue)]).await?, owner))
 }
 
 /// One page of the locks with claims. Keys do not sort quite like their names, so each page scans to the end of the

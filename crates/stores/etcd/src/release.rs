@@ -25,8 +25,8 @@ use crate::{
     client::Client,
     connection::Answer,
     failure::{Cause, Failure},
-    queue::{claims_on, first},
-    record::Record,
+    lookup,
+    queue::first,
 };
 
 /// The time between two searches for forgotten claims.
@@ -121,14 +121,12 @@ async fn delete_keys(client: &Client, Leaving { lock, keys, .. }: &Leaving) -> R
     Ok(Answer { message: message.deleted() == keys.len() as i64, unclear })
 }
 
-/// Removes the claims of an owner that another client made. Returns whether each lock had one.
+/// Removes the claims of an owner that are detached or of another client. Returns whether each lock had one.
 async fn remove_of_another_client(client: &Client, holding: &Holding) -> Result<bool, Failure> {
     let mut theirs = Vec::new();
     for want in holding.wants() {
-        let claims = claims_on(client, &want.name).await?.into_iter();
-        theirs.extend(claims.filter(|kv| {
-            Record::read(kv, client.keys.recipe).is_ok_and(|record| record.owner() == Some(holding.owner))
-        }));
+        theirs.extend(lookup::keys(client, &want.name, &holding.owner).await?);
+        client.known_keys.remove(&want.name, &holding.owner);
     }
     Ok(delete_claims(client, theirs.iter()).await? && theirs.len() >= holding.wants().len())
 }

@@ -24,7 +24,8 @@ use crate::{
     api::{KeyValue, created_by, exactly, put_again, revision_of, txn_if},
     client::{Client, RENEWED_TOGETHER},
     failure::{self, Cause, Failure},
-    queue::{Queue, why_lost},
+    lookup,
+    queue::why_lost,
     record::Record,
     session::Session,
 };
@@ -105,11 +106,10 @@ fn extend(client: &Client, claim: &Claim, session: &Session) -> Renewal {
 
 /// Renews a grant of which this client has only the owner token, as a script does. This keeps the whole session alive.
 async fn renew_for_another_client(client: &Client, claim: &Claim) -> Result<Renewal, Failure> {
-    let queues = try_join_all(claim.holding.wants().iter().map(|want| Queue::read(client, &want.name))).await?;
+    let holders = claim.holding.wants().iter().map(|want| lookup::holder(client, &want.name, claim.owner()));
     let mut lease = 0; // the same for all its locks
-    for queue in queues {
-        let mut holders = queue.holders.into_iter();
-        let Some((theirs, _)) = holders.find(|(_, record)| record.owner() == Some(*claim.owner())) else {
+    for holder in try_join_all(holders).await? {
+        let Some((theirs, _)) = holder else {
             return Ok(Renewal::Lost(why_lost(client, &claim.holding).await?));
         };
         lease = theirs.lease;

@@ -5,13 +5,14 @@ use std::sync::Arc;
 use fencepost_core::{
     capabilities::Capabilities,
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
+    owner::Owner,
     pruning::Pruning,
     store::{BoxFuture, Guard, LossReporter, Store},
     task,
@@ -75,6 +76,10 @@ impl Store for EtcdStore {
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
         with_context(Operation::Inspect, only, listing::inspect(&self.client, only))
+    }
+
+    fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
+        with_context(Operation::Inspect, Some(name), listing::find_holder(&self.client, name, owner))
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {

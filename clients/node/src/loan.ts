@@ -15,6 +15,8 @@ export type Lend = <T>(work: Work<T>) => Promise<T>;
 
 /** A query of `pg` that talks to the server by itself, such as one of `pg-cursor` or `pg-query-stream`. */
 interface Cursor {
+  /** `pg` calls it at the query's turn, and fails the query with any error that it returns. */
+  submit(): Error | undefined;
   close?(then: () => void): void;
   destroy?(): void;
 }
@@ -104,18 +106,13 @@ class Loan {
       throw this.#refusal && Object(error).cause === this.#refusal ? this.#refusal : error; // Drizzle wraps it
     } finally {
       this.isOpen = false;
-      for (const cursor of this.cursors) {
-        if (cursor.destroy) cursor.destroy();
-        else cursor.close?.(() => {});
-      }
+      this.cursors.forEach(close);
     }
   }
 
   /** Throws unless the statement may be sent. */
   admit(text: string): void {
-    if (!this.isOpen) {
-      throw failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
-    }
+    if (!this.isOpen) throw workHasEnded();
     if (this.#refusal) throw this.#refusal;
     const keyword = ENDS_TRANSACTION.exec(String(text).replace(LEADING_COMMENTS, ""))?.[1];
     if (!keyword) return;
@@ -125,4 +122,15 @@ class Loan {
     // A rollback does no harm, and the helper that sends it is about to rethrow an error that says more than ours.
     if (!ONLY_ROLLBACK.test(text)) throw this.#refusal;
   }
+}
+
+function close(cursor: Cursor): void {
+  if (!cursor.destroy && !cursor.close) return; // it ends by itself
+  cursor.submit = workHasEnded; // it may still be waiting for its turn
+  if (cursor.destroy) cursor.destroy();
+  else cursor.close?.(() => {});
+}
+
+function workHasEnded(): FencepostError {
+  return failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
 }

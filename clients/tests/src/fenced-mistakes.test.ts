@@ -178,6 +178,8 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     const failing = locks.fenced(pool, ORDER, async (tx) => {
       const { cursor } = numbers();
       tx.query(cursor);
+      tx.query(numbers());
+      tx.query(numbers().cursor);
       await cursor.read(2);
       throw badRow;
     });

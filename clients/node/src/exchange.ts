@@ -2,8 +2,9 @@
 
 /** The `code` of the error with which a channel reports a service that is too old for this client. */
 export const OUTDATED = "outdated";
-/** The path of the requests that a channel sends ahead of all others. */
-export const RENEWALS = "/v1/leases/renew";
+/** The path below `/v1/` of the requests that a channel sends ahead of all others. */
+export const RENEWALS = "leases/renew";
+export const RENEWALS_PATH = `/v1/${RENEWALS}`;
 
 export interface RawRequest {
   method: "GET" | "POST";
@@ -26,6 +27,8 @@ export interface RawResponse {
 /** A request on its way. */
 export interface Exchange {
   readonly response: Promise<RawResponse>;
+  /** Only a request that has to wait for its turn has this. */
+  readonly untilSent?: Promise<void>;
   /** Asks the service to end the request. The reply still comes, since it may be a grant that was on its way. */
   cancel(): void;
   /** Ends the request without its reply, unless that has come. */

@@ -39,7 +39,7 @@ const AS_TEXT = "SELECT fence::text, version::text, is_own::text FROM named";
 export class NamedRow {
   readonly lock: string;
   readonly table: string;
-  /** All holders advance their rows in the order of this text, so that they don't deadlock. */
+  /** Node's holders advance their rows in this order. After a deadlock with another language, they repeat that. */
   readonly order: string;
   readonly #column: string;
   readonly #key: string[];

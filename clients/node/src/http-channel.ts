@@ -4,7 +4,7 @@ import { randomUUID } from "node:crypto";
 import http from "node:http";
 import https from "node:https";
 import { Alarm } from "./alarm.js";
-import { type Channel, type Exchange, type RawRequest, type RawResponse, RENEWALS } from "./exchange.js";
+import { type Channel, type Exchange, type RawRequest, type RawResponse, RENEWALS_PATH } from "./exchange.js";
 import { Pacer } from "./pacer.js";
 import { withProtocol } from "./protocol.js";
 import { pause, RETRY_MS } from "./stopwatch.js";
@@ -13,7 +13,7 @@ const CANCEL_REQUEST_TIMEOUT_MS = 1000;
 
 export class HttpChannel implements Channel {
   readonly #target: http.RequestOptions;
-  /** The requests for locks have their own, so that no release or cancellation waits behind them. */
+  /** Requests for locks have a pacer of their own, so that no release or cancellation waits behind them. */
   readonly #acquisitions = new Pacer();
   readonly #others = new Pacer();
 
@@ -24,7 +24,7 @@ export class HttpChannel implements Channel {
 
   send(request: RawRequest): Exchange {
     // A request in the background would keep no process alive for those that wait behind it.
-    if (request.path === RENEWALS || request.isInBackground) return this.#sendNow(request);
+    if (request.path === RENEWALS_PATH || request.isInBackground) return this.#sendNow(request);
     return (request.isCancellable ? this.#acquisitions : this.#others).send(() => this.#sendNow(request));
   }
 

@@ -6,7 +6,10 @@ import type { Exchange, RawResponse } from "./exchange.js";
 
 /** At most this many requests are young at a time. Most end while they are, and pass their connection to the next. */
 const MAX_YOUNG = 100;
-/** After this time, a request probably waits for a lock. With less, a busy service would get ever more. */
+/**
+ * A request is young for this long, after which it probably waits for a lock. With a shorter time, slow replies would
+ * count as waits, and an overloaded service would get ever more connections.
+ */
 const YOUNG_MS = 200;
 
 export class Pacer {
@@ -18,9 +21,11 @@ export class Pacer {
     if (this.#young < MAX_YOUNG) return this.#count(start());
 
     const { promise: response, resolve, reject } = Promise.withResolvers<RawResponse>();
+    const { promise: untilSent, resolve: noteSent } = Promise.withResolvers<void>();
     let started: Exchange | undefined;
     const begin = () => {
       started = this.#count(start());
+      noteSent();
       resolve(started.response);
     };
     const drop = (reason: Error) => {
@@ -30,6 +35,7 @@ export class Pacer {
     this.#waiting.add(begin);
     return {
       response,
+      untilSent,
       cancel: () => (started ? started.cancel() : drop(new Error("cancelled"))),
       destroy: (reason) => (started ? started.destroy(reason) : drop(reason)),
     };

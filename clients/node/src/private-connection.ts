@@ -3,7 +3,7 @@
 // makes a lock cheap under load.
 
 import { connect, type Socket } from "node:net";
-import { type Channel, type Exchange, OUTDATED, type RawRequest, type RawResponse, RENEWALS } from "./exchange.js";
+import { type Channel, type Exchange, OUTDATED, type RawRequest, type RawResponse, RENEWALS_PATH } from "./exchange.js";
 import { IdTable } from "./id-table.js";
 
 /** A write takes no further request once it has this many characters, so that little is ever ahead of a renewal. */
@@ -71,7 +71,7 @@ export class PrivateConnection implements Channel {
 
   send({ method, path, body = "", isInBackground }: RawRequest): Exchange {
     const unwritten = `${method} ${path} ${Buffer.byteLength(body)}\n${body}`;
-    const queue = path === RENEWALS ? this.#renewals : this.#others;
+    const queue = path === RENEWALS_PATH ? this.#renewals : this.#others;
     const { promise: response, resolve, reject } = Promise.withResolvers<RawResponse>();
     const call: Call = { id: 0, unwritten, queue, keepsProcessAlive: !isInBackground, resolve, reject };
 

@@ -41,15 +41,12 @@ export async function sendRelease(release: Release): Promise<void> {
   const began = new Stopwatch();
   let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
   const remainingMs = () => (isShort ? 0 : RELEASE_TIMEOUT_MS - Math.floor(Math.max(began.elapsedMs, pausedMs)));
-  let attempts = 0;
   let mayHaveReleased = false;
-  const attempt = (timeoutMs: number) => {
-    attempts++;
-    return endpoint.post(operation, fields, { timeoutMs }).catch((error) => {
+  const attempt = (timeoutMs: number) =>
+    endpoint.post(operation, fields, { timeoutMs }).catch((error) => {
       mayHaveReleased ||= hasUnknownOutcome(error);
       throw error;
     });
-  };
 
   for (let pauses = 0; ; pauses++) {
     const timeoutMs = Math.max(remainingMs(), SHORT_TIMEOUT_MS);
@@ -57,9 +54,9 @@ export async function sendRelease(release: Release): Promise<void> {
       await endpoint.failOver(() => attempt(timeoutMs), { waitsForStore: true });
       return;
     } catch (error) {
-      // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+      // The renewals have ended with the work, so a lease that runs out before its release arrives is no loss.
       // The end of a run counts even then, so it is rejected only for a real loss.
-      const mayHaveRunOut = !isRun && attempts > 1 && watchdog.remainingMs === 0;
+      const mayHaveRunOut = !isRun && watchdog.remainingMs === 0;
       if (error instanceof LeaseLostError && (mayHaveReleased || mayHaveRunOut)) return;
       if (!(error instanceof UnavailableError)) throw error;
 

@@ -2,6 +2,7 @@
 // and each gets its own outcome. The watchdogs' alarms see to it that they ask at the same moment.
 
 import type { Endpoint } from "./endpoint.js";
+import { RENEWALS } from "./exchange.js";
 import { noLease, type Validity } from "./grant.js";
 import { errorOf } from "./problems.js";
 import type { Reply, Transport } from "./transport.js";
@@ -90,7 +91,7 @@ class Batch {
     const leases = this.#waiters.map(({ renewal }) => renewal.entry);
     const fields = { within: `${Math.ceil(timeoutMs * WITHIN_SHARE)}ms`, leases };
     try {
-      const { body, sent } = await transport.send(service, { path: "leases/renew", fields, timeoutMs });
+      const { body, sent } = await transport.send(service, { path: RENEWALS, fields, timeoutMs });
       if (!Array.isArray(body.leases) || body.leases.length !== leases.length) throw noLease();
       for (const [index, waiter] of this.#waiters.entries()) this.#settle(waiter, body.leases[index], sent);
     } catch (error) {

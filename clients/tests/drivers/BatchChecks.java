@@ -74,9 +74,9 @@ final class BatchChecks {
         Check.eventually(() -> Check.cli("--json ls").strip().equals("[]"));
     }
 
-    /** The test delays each reply, so the releases together take longer than one of them may. */
+    /** The test delays each reply, so the releases together take longer than one of them may, and than the TTL. */
     void slowReleases() throws Exception {
-        locks.several(names("a", 100), FOREVER.shared().ttl(Duration.ofMinutes(10))).close();
+        locks.several(names("a", 100), FOREVER.shared().ttl(Duration.ofSeconds(8))).close();
         Runtime.getRuntime().halt(0); // closing the client would finish the releases
     }
 

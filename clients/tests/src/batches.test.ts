@@ -64,7 +64,7 @@ describe("batches in Node", { concurrency: true, timeout: 180_000 }, () => {
     assert.deepEqual(paths, ["/v1/leases/take?protocol=2", "/v1/leases/renew", "/v1/leases/release"]);
   });
 
-  it("batches: a burst of calls opens few connections to a shared service, and waiters hold nobody up", async (test) => {
+  it("batches: a burst of calls opens few connections to a shared service, and waiters leave room for others", async (test) => {
     const service = await new Servers(test).service("memory:burst");
     const agent = new Agent({ keepAlive: true });
     test.after(() => agent.destroy());
@@ -85,6 +85,17 @@ describe("batches in Node", { concurrency: true, timeout: 180_000 }, () => {
     const waiters = numbers(300).map(() => locks.withLock("busy", String));
     await locks.withLock("free", String);
     await Promise.all([held.release(), ...waiters]);
+  });
+
+  it("batches: a lease that runs out before its release arrives is no loss", async (test) => {
+    const service = await new Servers(test).service("memory:late-release");
+    await using locks = new Fencepost(service.url, { token: TOKEN });
+    const lease = await locks.lock("a", { ttlMs: 3000 });
+    service.pause();
+    const released = lease.release();
+
+    await sleep(3500).finally(() => service.resume());
+    await released;
   });
 
   it("batches: a busy one among several locks is named, on a store that takes them one by one too", async (test) => {

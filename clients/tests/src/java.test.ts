@@ -48,7 +48,7 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.deepEqual(paths, ["/v1/leases/take"]);
   });
 
-  it("java: several waits for all its releases while the service answers", async (test) => {
+  it("java: several waits for all its releases while the service answers, and their delay is no loss", async (test) => {
     const { servers, store, java } = await setUp(test);
     let releases = 0;
     const { url } = await relay(test, await servers.service(store), (request, reply, socket) => {

@@ -99,7 +99,7 @@ final class Endpoint {
     void checkProtocol() throws InterruptedException {
         JsonObject fields = new JsonObject();
         fields.add("leases", new JsonArray());
-        failOver(() -> send(new Request(Protocol.addTo("leases/renew"), name, fields, Transport.TIMEOUT_MS, null)));
+        failOver(() -> send(new Request(Protocol.addTo(RenewalBatch.PATH), name, fields, Transport.TIMEOUT_MS, null)));
     }
 
     Reply post(String operation, JsonObject fields, long timeoutMs) throws InterruptedException {

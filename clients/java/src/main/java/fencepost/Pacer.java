@@ -11,7 +11,10 @@ import java.util.concurrent.atomic.AtomicBoolean;
 final class Pacer {
     /** At most this many requests are young at a time. Most end while they are, and pass their connection on. */
     private static final int MAX_YOUNG = 100;
-    /** After this time, a request probably waits for a lock. With less, a busy service would get ever more. */
+    /**
+     * A request is young for this long, after which it probably waits for a lock. With a shorter time, slow replies
+     * would count as waits, and an overloaded service would get ever more connections.
+     */
     private static final long YOUNG_MS = 200;
 
     private final Semaphore room = new Semaphore(MAX_YOUNG, true);

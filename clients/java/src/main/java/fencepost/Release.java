@@ -11,7 +11,7 @@ final class Release {
      * If another release has given up within the last {@link #RECENTLY_MS}, this one makes a single short attempt.
      * Otherwise the waits of nested blocks would add up to more than Docker allows for a stop.
      */
-    static final long SHORT_TIMEOUT_MS = 500;
+    private static final long SHORT_TIMEOUT_MS = 500;
     private static final long RECENTLY_MS = 2000;
     private static final long BACKGROUND_PAUSE_MS = 2000;
 
@@ -23,7 +23,6 @@ final class Release {
     private final boolean isRun;
     private final Stopwatch began = new Stopwatch();
     private long attemptTimeoutMs;
-    private int attempts;
     /** Whether an attempt had an unknown outcome. A later one that finds the lease gone then proves no loss. */
     private boolean mayHaveReleased;
 
@@ -55,9 +54,9 @@ final class Release {
             }
             throw error;
         } catch (LeaseLostException error) {
-            // The renewals have ended with the work, so a lease that runs out between the attempts is no loss.
+            // The renewals have ended with the work, so a lease that runs out before its release arrives is no loss.
             // The service accepts the end of a run even then, so it rejects that only after a real loss.
-            boolean mayHaveRunOut = !isRun && attempts > 1 && lease.remainingMs() == 0;
+            boolean mayHaveRunOut = !isRun && lease.remainingMs() == 0;
             if (!mayHaveReleased && !mayHaveRunOut) {
                 throw error;
             }
@@ -74,7 +73,6 @@ final class Release {
     }
 
     private Reply attempt() throws InterruptedException {
-        attempts++;
         try {
             return endpoint.post(operation, fields, attemptTimeoutMs);
         } catch (UnavailableException | InterruptedException error) {

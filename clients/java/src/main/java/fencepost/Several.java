@@ -25,6 +25,8 @@ public final class Several implements AutoCloseable {
     private static final int MAX_NAMES = 1000;
     /** With less time left, the client tries once, since so short a wait can make a busy lock look like an outage. */
     private static final long MIN_WAIT_MS = 250;
+    /** How often {@code close} checks whether a release has given up. */
+    private static final long POLL_MS = 500;
     /** All clients of Fencepost take locks in this order, so no two wait for each other. */
     private static final Comparator<String> BY_BYTES =
             Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
@@ -196,7 +198,7 @@ public final class Several implements AutoCloseable {
     private LeaseLostException endEach() {
         AtomicReference<LeaseLostException> firstLoss = new AtomicReference<>();
         CountDownLatch pending = new CountDownLatch(leases.size());
-        ReleaseQueue queue = new ReleaseQueue();
+        ReleaseQueue queue = new ReleaseQueue(); // in the client's, the repeats of failed releases may be waiting
         for (Lease lease : leases) {
             if (!lease.stop()) {
                 pending.countDown();
@@ -215,7 +217,7 @@ public final class Several implements AutoCloseable {
 
         boolean isDone;
         do {
-            isDone = Uninterruptibly.call(() -> pending.await(Release.SHORT_TIMEOUT_MS, TimeUnit.MILLISECONDS));
+            isDone = Uninterruptibly.call(() -> pending.await(POLL_MS, TimeUnit.MILLISECONDS));
         } while (!isDone && !Release.hasGivenUpRecently(transport));
         return firstLoss.get();
     }

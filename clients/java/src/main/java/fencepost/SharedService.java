@@ -21,7 +21,7 @@ final class SharedService implements Service {
     private final HttpClient http;
     private final String url;
     private final String token;
-    /** The requests for locks have their own, so that no release or cancellation waits behind them. */
+    /** Requests for locks have a pacer of their own, so that no release or cancellation waits behind them. */
     private final Pacer acquisitions = new Pacer();
     private final Pacer others = new Pacer();
 

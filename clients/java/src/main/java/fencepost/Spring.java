@@ -34,14 +34,14 @@ final class Spring {
         this.loader = loader;
     }
 
-    /** Returns null if the program lacks Spring's transactions. {@code user} is one of its objects. */
-    static Spring find(Object user) {
-        return find(user, THREAD, WITHOUT_TRANSACTIONS);
+    /** Returns null if the program lacks Spring's transactions. */
+    static Spring find() {
+        return find(Spring.class, THREAD, WITHOUT_TRANSACTIONS);
     }
 
-    /** Like {@link #find(Object)}, but also returns null without Spring JDBC. */
+    /** Returns null if the program lacks Spring JDBC. {@code user} is one of its objects. */
     static Spring findWithJdbc(Object user) {
-        return find(user, JDBC_MANAGER, WITHOUT_JDBC);
+        return find(user.getClass(), JDBC_MANAGER, WITHOUT_JDBC);
     }
 
     boolean isInTransaction() {
@@ -131,9 +131,9 @@ final class Spring {
         }
     }
 
-    private static Spring find(Object user, String type, Set<ClassLoader> lacking) {
+    private static Spring find(Class<?> user, String type, Set<ClassLoader> lacking) {
         ClassLoader context = Thread.currentThread().getContextClassLoader();
-        for (ClassLoader loader : Arrays.asList(user.getClass().getClassLoader(), context)) {
+        for (ClassLoader loader : Arrays.asList(user.getClassLoader(), context)) {
             if (!lacking.contains(loader)) {
                 if (has(loader, type)) {
                     return new Spring(loader);

@@ -81,7 +81,7 @@ final class TransactionCheck {
 
     /** Returns null unless a transaction is open that this lock must outlast. */
     private static Spring findOpenTransaction(Options options) {
-        Spring spring = options.mayEndInTransaction() ? null : Spring.find(options);
+        Spring spring = options.mayEndInTransaction() ? null : Spring.find();
         return spring != null && spring.isInWritingTransaction() ? spring : null;
     }
 

@@ -80,7 +80,8 @@ def fenced(
 
     Pass a request such as `locks.lock("orders/42")`, and the block takes and releases the lock itself. It then
     succeeds if the database has committed, and raises `CommitUnknown` if the commit gets no reply. Pass a lease instead
-    if the lock must also cover other work. To undo the block, raise an exception, since `rollback()` is no failure.
+    if the lock must also cover other work. To undo the block, raise an exception, because after a `rollback()` it can
+    return normally without your earlier writes.
 
     Name all rows that the block reads, as in `Rows("orders", id=42)`. From the start of the block, no older holder can
     change them. If a newer holder has reached one of the rows, the block rolls back and raises `Stale`, and if the

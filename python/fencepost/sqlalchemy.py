@@ -126,7 +126,8 @@ def fenced(
 
     Pass a request such as `locks.lock("orders/42")`, and the block takes and releases the lock itself. It then
     succeeds if the database has committed, and raises `CommitUnknown` if the commit gets no reply. Pass a lease instead
-    if the lock must also cover other work. To undo the block, raise an exception, since `rollback()` is no failure.
+    if the lock must also cover other work. To undo the block, raise an exception, because after a `rollback()` it can
+    return normally without your earlier writes.
 
     Name all rows that the block reads, as in `select(Order).filter_by(id=42)`: from its start, no older holder can
     change them. It rolls back and raises `Stale` if a newer holder has reached a row, or `Lost` if the lease ends

@@ -44,7 +44,7 @@ impl Error {
     }
 }
 
-/// Whether the connection has failed, or the server has ended the statement from outside, as it does for a restart.
+/// Whether the connection or the server has failed in a way that can follow a successful commit.
 pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
     let Some(reply) = error.as_database_error() else { return true };
     // The SQLSTATE classes with which a server or a pooler can end a session. MySQL's is 70.

@@ -1,5 +1,4 @@
-//! Checks whether the functions in a database are older than this program's. An old `migrate` puts its own back, and
-//! with them the faults that later releases have fixed.
+//! Checks whether the functions in a database are older than this program's, and so lack later fixes.
 //!
 //! # Design
 //!

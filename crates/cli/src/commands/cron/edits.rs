@@ -77,7 +77,8 @@ pub(super) async fn store(
         let old = LockName::new(old)?;
         jobs.replace(&old, &LockName::new(new)?, entry.loaded_unix_ms).await?;
         if jobs.make_room(&old).await? {
-            job::scheduled(locks, entry)?.outlook().await?; // a full list has refused it before
+            // A full list had no room for the new job above, so register it again.
+            job::scheduled(locks, entry)?.outlook().await?;
         }
     }
 

@@ -203,6 +203,7 @@ def held() -> dict[str, str]:
         ("Node", "fencepost", 10_000),
         ("Node", "redis-semaphore", 10_000),
         ("Java", "fencepost", 1_000),
+        ("Java", "fencepost", 10_000),
     ]:
         with start("redis") as server, LANGUAGES[language][0](library, server.url) as worker:
             client, service, redis = _hold(server, worker, count)

@@ -14,7 +14,7 @@ pub(super) const SERVER_CLOCK_JUMPS: Script = Script {
         "A takes the lock and reads",
         "A is paused (SIGSTOP) while the server's wall clock jumps an hour forward",
         "B takes the lock, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
         "where expiry ignores that clock, A is not paused: B gets the lock only after A has written and released",
     ],
     source: "Kleppmann, How to do distributed locking (2016): Redis uses the wall clock",
@@ -49,7 +49,7 @@ pub(super) const SERVER_CLOCK_JUMPS: Script = Script {
             let mut b = stage.client("b").await?;
             let old = sleeps_through(stage, ServerFault::JumpClock, &mut a, TTL * 4).await?;
             takes_and_works(&mut b).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };

@@ -36,7 +36,7 @@ pub(super) const CRASH_BEFORE_REPLICATION: Script = Script {
         "A takes the lock, reads, and is paused (SIGSTOP)",
         "the master is killed, and a replica without the grant is promoted",
         "B takes the lock, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
     ],
     source: "the documentation of both on replication; Kleppmann, How to do distributed locking (2016)",
     setup: Setup::USUAL,
@@ -63,7 +63,7 @@ pub(super) const CRASH_BEFORE_REPLICATION: Script = Script {
             stage.inflict(ServerFault::HoldReplication).await?;
             let old = sleeps_through(stage, ServerFault::CrashMaster, &mut a, TTL * 20).await?;
             takes_and_works(&mut b).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };
@@ -77,7 +77,7 @@ pub(super) const ANSWERED_BY_THE_OTHER: Script = Script {
         "A takes the lock with replicas=1, the other replica confirms it, and A reads and is paused (SIGSTOP)",
         "the master is killed, and the replica without the grant is promoted",
         "B takes the lock, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
     ],
     source: "the Redis documentation of WAIT: it does not make Redis a strongly consistent store",
     setup: Setup::USUAL,
@@ -100,7 +100,7 @@ pub(super) const ANSWERED_BY_THE_OTHER: Script = Script {
             stage.inflict(ServerFault::HoldTheHeir).await?;
             let old = sleeps_through(stage, ServerFault::CrashMaster, &mut a, TTL * 20).await?;
             takes_and_works(&mut b).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };

@@ -15,7 +15,7 @@ pub(super) const REDLOCK_CLOCK_JUMP: Script = Script {
         "A takes the lock with 1, 2 and 3, reads, and is paused (SIGSTOP)",
         "the wall clock of server 3 jumps an hour forward",
         "B takes the lock with 3, 4 and 5, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
     ],
     source: "Kleppmann, How to do distributed locking (2016)",
     setup: Setup::USUAL,
@@ -33,7 +33,7 @@ pub(super) const REDLOCK_CLOCK_JUMP: Script = Script {
             let mut b = stage.client_from("b", Side::Near).await?;
             let old = sleeps_through(stage, ServerFault::JumpClock, &mut a, TTL * 6).await?;
             takes_and_works(&mut b).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };
@@ -47,7 +47,7 @@ pub(super) const REDLOCK_NODE_FORGETS: Script = Script {
         "A takes the lock with 1, 2 and 3, reads, and is paused (SIGSTOP)",
         "server 3 is killed and restarted without data",
         "B takes the lock with 3, 4 and 5, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
     ],
     source: "Sanfilippo, Distributed locks with Redis: delayed restarts; Kleppmann (2016)",
     setup: Setup::USUAL,
@@ -65,7 +65,7 @@ pub(super) const REDLOCK_NODE_FORGETS: Script = Script {
             let mut b = stage.client_from("b", Side::Near).await?;
             let old = sleeps_through(stage, ServerFault::RestartEmpty, &mut a, TTL * 6).await?;
             takes_and_works(&mut b).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };

@@ -184,7 +184,7 @@ pub(super) const RESTART_WITHOUT_DATA: Script = Script {
         "A takes the lock and reads",
         "A is paused (SIGSTOP) while the store loses all data",
         "B takes the lock, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
         "where a majority decides, one of its servers loses all data and A is not paused: B gets the lock only after \
          A has written and released",
     ],
@@ -222,7 +222,7 @@ pub(super) const RESTART_WITHOUT_DATA: Script = Script {
             let mut a = stage.client("a").await?;
             let old = sleeps_through(stage, ServerFault::RestartEmpty, &mut a, TTL * 20).await?;
             takes_and_works(&mut stage.client("b").await?).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };
@@ -236,7 +236,7 @@ pub(super) const SNAPSHOT_RESTORED: Script = Script {
         "A takes the lock, reads, and is paused (SIGSTOP)",
         "the store is stopped and restored from the backup",
         "B takes the lock, reads and writes",
-        "A resumes and writes if its lease seems valid",
+        "A, which had checked its lease just before the pause, resumes and writes",
     ],
     // https://github.com/etcd-io/etcd/issues/16028
     source: "the etcd documentation of disaster recovery; etcd issue 16028, revisions after a restore",
@@ -261,7 +261,7 @@ pub(super) const SNAPSHOT_RESTORED: Script = Script {
             let mut a = stage.client("a").await?;
             let old = sleeps_through(stage, ServerFault::Restore, &mut a, TTL * 20).await?;
             takes_and_works(&mut stage.client("b").await?).await?;
-            wakes_and_checks(&mut a, &old).await
+            wakes_and_writes(&mut a, &old).await
         })
     },
 };

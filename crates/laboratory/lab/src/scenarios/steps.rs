@@ -64,7 +64,7 @@ pub(super) async fn finishes(client: &mut ClientProcess, grant: &str) -> Result<
     Ok(Reached::Yes)
 }
 
-/// Acquires the lock, reads, and is paused during `fault`. Returns the grant.
+/// Acquires the lock, reads, checks its lease, and is paused during `fault`. Returns the grant.
 pub(super) async fn sleeps_through(
     stage: &Stage,
     fault: ServerFault,
@@ -72,9 +72,21 @@ pub(super) async fn sleeps_through(
     ttl: Duration,
 ) -> Result<String, Stop> {
     let grant = takes_and_reads(client, ttl).await?;
+    client.check(&grant).await?.done().await?;
     client.pause()?;
     stage.inflict(fault).await?;
     Ok(grant)
+}
+
+/// Wakes a client, which sends the write that it was about to send.
+///
+/// It doesn't check its lease again. A client whose connection has broken renews at once, so the check would race with
+/// that renewal, and the resource would sometimes get no write to reject.
+pub(super) async fn wakes_and_writes(client: &mut ClientProcess, grant: &str) -> Result<Reached, Stop> {
+    let late = client.write(grant).await?;
+    client.wake()?;
+    late.outcome().await?;
+    Ok(Reached::Yes)
 }
 
 /// Wakes a client, which checks its lease and writes if the check succeeds.

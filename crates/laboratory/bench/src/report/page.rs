@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-use maud::{Render, html};
+use maud::html;
 use serde::Deserialize;
 
 use super::{Transfer, Way};
@@ -172,7 +172,6 @@ fn picture(measured: &Measured) -> String {
             }
         }
     }
-    .render()
     .into_string()
 }
 

@@ -1,6 +1,6 @@
 //! A plot of spans: one row each, from a low value to a high one, on a logarithmic scale.
 
-use maud::{Render, html};
+use maud::html;
 
 const WIDTH: f64 = 900.0;
 const LEFT: f64 = 330.0;
@@ -52,7 +52,6 @@ impl Plot {
                 }
             }
         }
-        .render()
         .into_string()
     }
 

@@ -1,12 +1,12 @@
 //! The texts that explain a report to somebody who is new to distributed locks.
 
 use fencepost_history::{Findings, Kind};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::{agent::Client, judgement::Safety, subject::Subject};
 
 /// Explains the words that the rest of the page uses.
-pub(super) fn terms() -> Markup {
+pub(super) fn terms() -> Html {
     html! {
         p {
             "In each scenario, programs called " dfn { "clients" } " (A, B and so on) take turns with a lock that is kept in a "

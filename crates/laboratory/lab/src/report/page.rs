@@ -2,7 +2,7 @@
 
 use fencepost_history::{Event, Finding, Findings, History, Measures, Options, Recorded};
 use fencepost_workload::Violation;
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 
 use super::{
     introduction,
@@ -145,7 +145,7 @@ fn lines_of(finding: &Finding) -> String {
 }
 
 /// Wraps the body in a complete page.
-fn framed(title: &str, body: &Markup) -> String {
+fn framed(title: &str, body: &Html) -> String {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -154,7 +154,7 @@ fn framed(title: &str, body: &Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                style { (PreEscaped(STYLE)) }
+                style { (Html::from_already_escaped_const(STYLE)) }
             }
             body { (body) }
         }
@@ -163,12 +163,12 @@ fn framed(title: &str, body: &Markup) -> String {
 }
 
 /// An element that can be wider than the screen. The keyboard can scroll it.
-fn scrolled(label: &str, what: &Markup) -> Markup {
+fn scrolled(label: &str, what: &Html) -> Html {
     html! { div.scroll tabindex="0" role="region" aria-label=(label) { (what) } }
 }
 
 /// A drawing, after the legend of its marks.
-fn figure(label: &str, history: &History, events: &[Recorded]) -> Markup {
+fn figure(label: &str, history: &History, events: &[Recorded]) -> Html {
     let drawing = timeline::drawing(history, events);
     html! {
         (timeline::legend(&drawing))
@@ -183,7 +183,7 @@ fn with_capitals(events: &[Event]) -> History {
     History::of(events.iter().cloned().map(|event| event.map(capital)))
 }
 
-fn matrix(cells: &[Cell]) -> Markup {
+fn matrix(cells: &[Cell]) -> Html {
     let (columns, rows) = table(cells.iter());
     scrolled(
         "The matrix",
@@ -232,7 +232,7 @@ fn class(verdict: Verdict) -> &'static str {
     }
 }
 
-fn verdict_link(cell: &Cell) -> Markup {
+fn verdict_link(cell: &Cell) -> Html {
     let verdict = cell.verdict();
     html! {
         a class=(class(verdict)) href={"#" (anchor(cell))} { (verdict.word()) }
@@ -240,7 +240,7 @@ fn verdict_link(cell: &Cell) -> Markup {
     }
 }
 
-fn verdicts() -> Markup {
+fn verdicts() -> Html {
     html! {
         details {
             summary { "What the verdicts mean" }
@@ -252,7 +252,7 @@ fn verdicts() -> Markup {
     }
 }
 
-fn drawing_key() -> Markup {
+fn drawing_key() -> Html {
     html! {
         details {
             summary { "How to read the drawings" }
@@ -266,7 +266,7 @@ fn drawing_key() -> Markup {
     }
 }
 
-fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Markup {
+fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Html {
     let Some(first) = cells.first() else { return html! {} };
     let about = first.scenario.about();
     html! {
@@ -282,7 +282,7 @@ fn story(name: &str, cells: &[&Cell], columns: &[Subject]) -> Markup {
     }
 }
 
-fn played(cell: &Cell) -> Markup {
+fn played(cell: &Cell) -> Html {
     let Some(trial) = cell.most_telling() else { return html! {} };
     let as_expected = cell.trials.iter().filter(|trial| cell.expects(trial)).count();
     let history = with_capitals(&trial.events);

@@ -7,7 +7,7 @@ mod resource;
 mod scene;
 
 use fencepost_history::{History, Recorded, Timeline};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) use self::legend::legend;
 use self::{
@@ -21,7 +21,7 @@ pub(super) fn is_wide(events: &[Recorded]) -> bool {
 }
 
 /// An inline SVG, with a description for screen readers.
-pub(super) fn drawing(history: &History, events: &[Recorded]) -> Markup {
+pub(super) fn drawing(history: &History, events: &[Recorded]) -> Html {
     let timeline = Timeline::of(history);
     let scene = Scene::of(history, &timeline, events);
     let faults = Faults::of(&scene, events);

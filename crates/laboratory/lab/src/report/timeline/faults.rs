@@ -2,7 +2,7 @@
 //! The other labels are above the lanes, in enough rows that none covers another.
 
 use fencepost_history::{Name, Phase, Recorded, What};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::scene::{LANE, Scene, round, text_width};
 
@@ -94,7 +94,7 @@ impl Faults {
         12.0 + ROW * self.rows as f64
     }
 
-    pub(super) fn drawn(&self, scene: &Scene<'_>, top: f64, height: f64) -> Markup {
+    pub(super) fn drawn(&self, scene: &Scene<'_>, top: f64, height: f64) -> Html {
         html! { @for span in &self.spans {
             @let x = scene.x(span.from);
             @let (y, tall) = match span.lane {

@@ -4,7 +4,7 @@
 use std::collections::HashSet;
 
 use fencepost_history::{Hold, Name, Recorded, Timeline, What};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::scene::{LANE, Labels, Scene, cross, round, who};
 
@@ -12,7 +12,7 @@ use super::scene::{LANE, Labels, Scene, cross, round, who};
 const SEEN: u64 = 300;
 
 impl Scene<'_> {
-    pub(super) fn lane(&self, by: Name, y: f64, lane: usize, timeline: &Timeline) -> Markup {
+    pub(super) fn lane(&self, by: Name, y: f64, lane: usize, timeline: &Timeline) -> Html {
         let name = self.text(by);
         let seen = (self.end - self.begin) / SEEN;
         let holds: Vec<&Hold> = timeline.holds.iter().filter(|hold| hold.by == by).collect();
@@ -35,7 +35,7 @@ impl Scene<'_> {
         }
     }
 
-    fn hold(&self, hold: &Hold, name: &str, y: f64) -> Markup {
+    fn hold(&self, hold: &Hold, name: &str, y: f64) -> Html {
         let until = hold.believed_until.min(self.end).max(hold.granted);
         let sure = hold.sure_until.min(self.end).max(hold.granted);
         let grant = self.text(hold.grant);
@@ -57,7 +57,7 @@ impl Scene<'_> {
 
     /// Labels each hold with its lock and its fence. Where there is no room for all, those that used the resource go
     /// first, because their fences explain what it accepts later.
-    fn labels(&self, holds: &[&Hold], y: f64) -> Markup {
+    fn labels(&self, holds: &[&Hold], y: f64) -> Html {
         let events = self.history.events().iter();
         let at_resource: HashSet<Name> = events
             .filter_map(|recorded| match recorded.event.what {
@@ -81,7 +81,7 @@ impl Scene<'_> {
     }
 
     /// Marks when the client learned of a loss, and when it died.
-    fn losses(&self, by: Name, y: f64, timeline: &Timeline) -> Markup {
+    fn losses(&self, by: Name, y: f64, timeline: &Timeline) -> Html {
         let grants: HashSet<Name> = timeline.holds.iter().filter(|hold| hold.by == by).map(|hold| hold.grant).collect();
         let of_client = |recorded: &&Recorded| match recorded.event.what {
             What::Lost { grant, .. } => recorded.event.by == by || grants.contains(&grant),

@@ -1,6 +1,6 @@
 //! The legend of a drawing.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// A mark's class and its meaning.
 const MARKS: &[(&str, &str)] = &[
@@ -19,8 +19,9 @@ const MARKS: &[(&str, &str)] = &[
 ];
 
 /// Explains the marks that occur in the drawing.
-pub(crate) fn legend(drawing: &Markup) -> Markup {
-    let used = MARKS.iter().filter(|(class, _)| drawing.0.contains(&format!("class=\"{class}\"")));
+pub(crate) fn legend(drawing: &Html) -> Html {
+    let drawing = drawing.clone().into_string();
+    let used = MARKS.iter().filter(|(class, _)| drawing.contains(&format!("class=\"{class}\"")));
     html! {
         ul.legend aria-label="What the marks mean" {
             @for (class, meaning) in used { li { span class={"key " (class)} {} (meaning) } }

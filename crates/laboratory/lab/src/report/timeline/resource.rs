@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use fencepost_history::{Kind, Name, Options, Recorded, Timeline, What, check};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::scene::{LANE, LEFT, Labels, Scene, cross, round, who};
 
@@ -13,7 +13,7 @@ const APART: f64 = 11.0;
 const LEVELS: usize = 3;
 
 impl Scene<'_> {
-    pub(super) fn resource(&self, events: &[Recorded], timeline: &Timeline, top: f64) -> Markup {
+    pub(super) fn resource(&self, events: &[Recorded], timeline: &Timeline, top: f64) -> Html {
         let y = top + LANE * self.lanes.len() as f64 + 20.0;
         let client = |grant: Name| timeline.holds.iter().find(|hold| hold.grant == grant).map(|hold| hold.by);
         let late = self.late_lines();
@@ -99,7 +99,7 @@ impl Scene<'_> {
         labels
     }
 
-    fn tooltip(&self, operation: &str, by: Option<Name>, grant: Name, taken: bool) -> Markup {
+    fn tooltip(&self, operation: &str, by: Option<Name>, grant: Name, taken: bool) -> Html {
         let by = by.map_or("nobody known", |by| self.text(by));
         html! { title { (operation) " of " (by) " under " (self.text(grant)) ", " (if taken { "accepted" } else { "refused" }) } }
     }

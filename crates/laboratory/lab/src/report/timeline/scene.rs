@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use fencepost_history::{History, Name, Recorded, Timeline, What};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 pub(super) const LEFT: f64 = 96.0;
 const RIGHT: f64 = 16.0;
@@ -81,7 +81,7 @@ impl<'a> Scene<'a> {
     }
 
     /// Draws the grid lines at round times.
-    pub(super) fn scale(&self, top: f64, height: f64) -> Markup {
+    pub(super) fn scale(&self, top: f64, height: f64) -> Html {
         let span = (self.end - self.begin) / 1000;
         let most = (self.width / 90.0) as u64;
         let round_times = (0..10).flat_map(|power| [1, 2, 5].map(|digit| digit * 10_u64.pow(power)));
@@ -123,7 +123,7 @@ impl Labels {
         }
     }
 
-    pub(super) fn drawn(&self, y: f64) -> Markup {
+    pub(super) fn drawn(&self, y: f64) -> Html {
         html! { @for (x, label) in &self.0 { text.label x=(round(*x)) y=(round(y)) { (label) } } }
     }
 }

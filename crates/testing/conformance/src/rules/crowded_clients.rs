@@ -21,12 +21,12 @@ const ROUND_TRIP: Duration = Duration::from_millis(20);
 const TTL: Duration = SHORT.saturating_mul(3);
 /// How long a request for another lock may take.
 const OTHERS_WITHIN: Duration = Duration::from_secs(5);
-const CROWDED: &str = "crowded";
 
 /// The callers wait for as long as a busy test machine may need. One round trip for each would still take longer.
 pub async fn r1_a_crowd_at_one_lock_harms_no_other(site: &dyn Site) -> Verdict {
     let callers = if site.is_prompt_in_a_crowd() { CALLERS } else { CALLERS * site.crowd() as u32 / 100 };
-    let crowd = Crowd { callers, mode: Mode::Exclusive, wait: SOON, arrives_within: Duration::ZERO, calls: 2 };
+    let crowd =
+        Crowd { lock: "crowded", callers, mode: Mode::Exclusive, wait: SOON, arrives_within: Duration::ZERO, calls: 2 };
     harms_no_other(site, crowd).await;
     Ok(())
 }
@@ -34,11 +34,18 @@ pub async fn r1_a_crowd_at_one_lock_harms_no_other(site: &dyn Site) -> Verdict {
 /// The callers come all at once or one after the other, and as writers, as readers or for a single attempt.
 pub async fn r1_an_impatient_crowd_at_one_lock_harms_no_other(site: &dyn Site) -> Verdict {
     let second = Duration::from_secs(1);
-    let at_once =
-        Crowd { callers: CALLERS, mode: Mode::Exclusive, wait: second, arrives_within: Duration::ZERO, calls: 6 };
-    let steady = Crowd { arrives_within: second, ..at_once };
-    let crowds = [at_once, steady, Crowd { mode: Mode::Shared, ..steady }, Crowd { wait: Duration::ZERO, ..steady }];
-    for crowd in crowds.into_iter().filter(|crowd| has(site, crowd.mode)) {
+    let at_once = Crowd {
+        lock: "at-once",
+        callers: CALLERS,
+        mode: Mode::Exclusive,
+        wait: second,
+        arrives_within: Duration::ZERO,
+        calls: 6,
+    };
+    let steady = Crowd { lock: "steady", arrives_within: second, ..at_once };
+    let readers = Crowd { lock: "readers", mode: Mode::Shared, ..steady };
+    let single_attempts = Crowd { lock: "single-attempts", wait: Duration::ZERO, ..steady };
+    for crowd in [at_once, steady, readers, single_attempts].into_iter().filter(|crowd| has(site, crowd.mode)) {
         harms_no_other(site, crowd).await;
     }
     Ok(())
@@ -46,6 +53,9 @@ pub async fn r1_an_impatient_crowd_at_one_lock_harms_no_other(site: &dyn Site) -
 
 #[derive(Clone, Copy, Debug)]
 struct Crowd {
+    /// Each crowd has locks of its own. Where clients estimate the server's clock, a new one can still count a lease
+    /// of the last crowd that an older client has seen expire.
+    lock: &'static str,
     callers: u32,
     mode: Mode,
     /// The wait timeout of each call.
@@ -58,11 +68,11 @@ struct Crowd {
 
 async fn harms_no_other(site: &dyn Site, crowd: Crowd) {
     let holder = locks(site).await;
-    let mut held = take(&holder, CROWDED, LONG * 2).await;
+    let mut held = take(&holder, crowd.lock, LONG * 2).await;
     let client = locks_at(site, &site.disturbed_url().unwrap_or_else(|_| site.url())).await;
     let mut leases = Vec::new();
     for number in 0..5 {
-        leases.push(take(&client, &format!("held/{number}"), TTL).await);
+        leases.push(take(&client, &format!("held/{}/{number}", crowd.lock), TTL).await);
     }
     site.network().iter().for_each(|network| network.set(Condition::SlowReplies(ROUND_TRIP)));
 
@@ -80,14 +90,14 @@ async fn harms_no_other(site: &dyn Site, crowd: Crowd) {
         }
     }
     if is_prompt {
-        eventually(LONG / 4, "the crowd has left the queue", async || waiters(holder.store(), CROWDED).await == 0)
+        eventually(LONG / 4, "the crowd has left the queue", async || waiters(holder.store(), crowd.lock).await == 0)
             .await;
     }
     site.network().iter().for_each(|network| network.set(Condition::Fair));
     client.close().await;
     let released = within(LONG, "the holder releases the crowded lock", held.release()).await;
     assert!(!is_prompt || matches!(released, Ok(Release::Released)), "{released:?}");
-    // Where a store was slow to let the crowd go, the next crowd must not meet its places.
+    // Even a store that is slow to let the crowd go must do so in the end.
     eventually(LONG * 2, "the lock is free", async || {
         holder.store().inspect(None).await.is_ok_and(|locks| locks.is_empty())
     })
@@ -128,9 +138,9 @@ impl Crowd {
 
     async fn is_busy(self, client: &Locks<Efficiency>) -> Result<bool, Error> {
         Ok(if self.mode == Mode::Shared {
-            matches!(client.read_write(CROWDED).read().wait(self.wait).attempt().await?, Attempt::Busy(_))
+            matches!(client.read_write(self.lock).read().wait(self.wait).attempt().await?, Attempt::Busy(_))
         } else {
-            matches!(client.lock(CROWDED).wait(self.wait).attempt().await?, Attempt::Busy(_))
+            matches!(client.lock(self.lock).wait(self.wait).attempt().await?, Attempt::Busy(_))
         })
     }
 }

@@ -139,7 +139,6 @@ pub(super) const KLEPPMANN_PAUSE: Script = Script {
             let old = takes_and_reads(&mut a, TTL).await?;
             a.check(&old).await?.done().await?;
             a.pause()?;
-            let late = a.write(&old).await?;
             let (new, waits) = b.begin_to_acquire(TTL, None).await?;
             if !stage.on.expires() {
                 stage.freed(&old, "broken by force");
@@ -147,8 +146,7 @@ pub(super) const KLEPPMANN_PAUSE: Script = Script {
             }
             waits.done().await?;
             works(&mut b, &new).await?;
-            a.wake()?;
-            late.outcome().await?;
+            wakes_and_writes(&mut a, &old).await?;
             b.release(&new).await?.outcome().await?;
             Ok(Reached::Yes)
         })

@@ -12,7 +12,9 @@ use fencepost_core::{
 use fencepost_servers::PostgresServer;
 use futures_util::future::join_all;
 
-use super::{SOON, TTL, claim, client, eventually, granted, losses, migrated, name, open, passed, renewed, within};
+use super::{
+    SOON, TTL, answers_again, claim, client, eventually, granted, losses, migrated, name, open, passed, renewed, within,
+};
 
 /// Takes the lock, releases it, and returns its fence.
 async fn fence(store: &Arc<impl Store + ?Sized>, lock: &str) -> u64 {
@@ -224,6 +226,9 @@ async fn f1_fences_by_the_clock_rise_over_a_restored_data_directory() {
     .await;
     assert!(next > held, "fence {next} after {held}");
     assert!(fence(&plain, "after the backup").await > new);
+
+    // The holder has tried to connect throughout the outage, so it can be in the pause between two attempts.
+    answers_again(&clocked).await;
     assert_eq!(fence(&clocked, "x").await, next + 1);
 
     eventually(SOON, "the holder learns of it", async || {

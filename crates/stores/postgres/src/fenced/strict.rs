@@ -38,6 +38,8 @@ pub const NO_FENCE: &str = "FP010";
 /// has a [declared lock](StrictTable::lock) and the fence names none.
 pub const WRONG_LOCK: &str = "FP011";
 
+const FIND_PARENT: &str = include_str!("../sql/strict_parent.sql");
+
 /// A table whose triggers reject every `INSERT`, `UPDATE` and `DELETE` that has a stale fence or none.
 ///
 /// Get one from [`FencedTable::strict`](super::FencedTable::strict), and [`install`](Self::install) it. Every
@@ -116,6 +118,7 @@ impl StrictTable {
             keeps_lock = self.keeps_lock,
             kept_lock = include_str!("../sql/strict_kept_lock.sql"),
             is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
+            parent = FIND_PARENT,
             functions = include_str!("../sql/strict_functions.sql"),
             owners = include_str!("../sql/strict_owners.sql"),
             trigger = format_args!(
@@ -129,9 +132,14 @@ impl StrictTable {
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
     ///
     /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
-    /// stale writes until you fence it again.
+    /// stale writes until you fence it again. It fails for a partition or child of a strict table, which you can drop
+    /// without it.
     pub fn removal_statements(&self) -> Vec<String> {
-        vec![block(&format!(include_str!("../sql/strict_table_removal.sql"), table = literal(&self.table)))]
+        vec![block(&format!(
+            include_str!("../sql/strict_table_removal.sql"),
+            table = literal(&self.table),
+            parent = FIND_PARENT
+        ))]
     }
 
     /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
@@ -141,9 +149,10 @@ impl StrictTable {
     /// warning if the triggers cannot protect this kind of table completely.
     ///
     /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
-    /// key, or has a fence column that is not a `bigint`, or if an unrelated role owns a function or side table that it
-    /// would use. It is `Unavailable` if the table stays busy. Connecting can fail as in `Locks::open`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, is a
+    /// partition, has no primary key, or has a fence column that is not a `bigint`, or if an unrelated role owns a
+    /// function or side table that it would use. It is `Unavailable` if the table stays busy. Connecting can fail as in
+    /// `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.
@@ -179,7 +188,8 @@ impl StrictTable {
     /// Turns all checks off, by running the [`removal_statements`](Self::removal_statements) in the database at `url`.
     ///
     /// # Errors
-    /// Like [`install`](Self::install), this fails if it cannot connect, or if the table stays busy.
+    /// Like [`install`](Self::install), this fails if it cannot connect, or if the table stays busy. It also refuses a
+    /// partition or child of a strict table, since the parent would lose its checks too.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.

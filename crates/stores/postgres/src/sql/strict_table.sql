@@ -24,6 +24,7 @@ DECLARE
     routines   pg_catalog.text[];
     pins_text  boolean;
     key        pg_catalog.record;
+    parent     pg_catalog.record;
     member     pg_catalog.record;
     stranger   pg_catalog.record;
     warning    pg_catalog.text;
@@ -115,6 +116,11 @@ BEGIN
 {is_up_to_date}    THEN
         PERFORM set_config('search_path', usual_path, true);
         RETURN;
+    END IF;
+
+{parent}    IF parent.shares_checks OR (SELECT relispartition FROM pg_class WHERE oid = target) THEN
+        RAISE invalid_table_definition USING MESSAGE = format('%s is not changed: it is part of %s', target, parent.name),
+            HINT = format('name %s instead, whose checks cover its partitions and children', parent.name);
     END IF;
 
     -- This statement locks the table, also if it has the column. So two installations run one after the other.

@@ -116,7 +116,7 @@ async fn w2_waiters_give_up_their_second_connection_on_a_crowded_server() {
     within(SOON, "the waiter polls", turn).await.unwrap().unwrap();
 }
 
-/// Runs on one thread, so that the whole crowd has arrived before the first of it gets a reply.
+/// Runs on one thread, so that every caller in the crowd has arrived before any of them gets a reply.
 #[tokio::test]
 #[ignore = "needs MariaDB"]
 async fn w3_a_waiter_joins_by_one_write_and_only_once() {

@@ -53,8 +53,8 @@ pub async fn r1_an_impatient_crowd_at_one_lock_harms_no_other(site: &dyn Site) -
 
 #[derive(Clone, Copy, Debug)]
 struct Crowd {
-    /// Each crowd has locks of its own. Where clients estimate the server's clock, a new one can still count a lease
-    /// of the last crowd that an older client has seen expire.
+    /// The lock that the crowd asks for. Each crowd has its own, because a new client may estimate the server's clock
+    /// differently, and still see the previous crowd's expired leases as held.
     lock: &'static str,
     callers: u32,
     mode: Mode,

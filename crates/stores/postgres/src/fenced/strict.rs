@@ -13,6 +13,10 @@
 //! against it: that of an earlier lock which never advanced or deleted the row. Rejected: counting that one too, since
 //! the lock that has created a row would then shut out the holders of the row's own lock.
 //!
+//! **Partitions and children use the function and the records of their parent**, also after they are detached. So no
+//! command on one table may change or drop them while another table needs them. Rejected: a function for each child,
+//! since a row keeps its fences when it moves to another partition.
+//!
 //! **The triggers of a move between partitions pass notes in a setting**, one for each depth of triggers. PostgreSQL
 //! does not tell them that a delete and an insert belong together. Rejected: a list of the moved rows, whose cost is
 //! quadratic.
@@ -38,7 +42,7 @@ pub const NO_FENCE: &str = "FP010";
 /// has a [declared lock](StrictTable::lock) and the fence names none.
 pub const WRONG_LOCK: &str = "FP011";
 
-const FIND_PARENT: &str = include_str!("../sql/strict_parent.sql");
+const FIND_RELATIVES: &str = include_str!("../sql/strict_relatives.sql");
 
 /// A table whose triggers reject every `INSERT`, `UPDATE` and `DELETE` that has a stale fence or none.
 ///
@@ -118,7 +122,7 @@ impl StrictTable {
             keeps_lock = self.keeps_lock,
             kept_lock = include_str!("../sql/strict_kept_lock.sql"),
             is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
-            parent = FIND_PARENT,
+            relatives = FIND_RELATIVES,
             functions = include_str!("../sql/strict_functions.sql"),
             owners = include_str!("../sql/strict_owners.sql"),
             trigger = format_args!(
@@ -132,13 +136,13 @@ impl StrictTable {
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
     ///
     /// Run it before you drop or rename the table, or change its key. It is safe to repeat. The table then accepts
-    /// stale writes until you fence it again. It fails for a partition or child of a strict table, which you can drop
-    /// without it.
+    /// stale writes until you fence it again. The SQL fails for a partition or child of a strict table, because the
+    /// parent would lose its checks too. You can drop such a table without this step.
     pub fn removal_statements(&self) -> Vec<String> {
         vec![block(&format!(
             include_str!("../sql/strict_table_removal.sql"),
             table = literal(&self.table),
-            parent = FIND_PARENT
+            relatives = FIND_RELATIVES
         ))]
     }
 
@@ -149,10 +153,10 @@ impl StrictTable {
     /// warning if the triggers cannot protect this kind of table completely.
     ///
     /// # Errors
-    /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, is a
-    /// partition, has no primary key, or has a fence column that is not a `bigint`, or if an unrelated role owns a
-    /// function or side table that it would use. It is `Unavailable` if the table stays busy. Connecting can fail as in
-    /// `Locks::open`.
+    /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
+    /// key, or has a fence column that is not a `bigint`. The same goes for a partition, for a change that would
+    /// replace the checks of a parent or child, and if an unrelated role owns a function or side table that the table
+    /// would use. It is `Unavailable` if the table stays busy. Connecting can fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.

@@ -14,7 +14,9 @@ DECLARE
     lock_columns pg_catalog.name[] := ARRAY[{lock_columns}]::pg_catalog.name[];
     kept_lock  pg_catalog.text;
     home       pg_catalog.regnamespace;
+    own_name   pg_catalog.text;
     installed  pg_catalog.text;
+    namesake   pg_catalog.regclass;
     tombstones pg_catalog.text;
     former     pg_catalog.text;
     moves      pg_catalog.text;
@@ -24,7 +26,7 @@ DECLARE
     routines   pg_catalog.text[];
     pins_text  boolean;
     key        pg_catalog.record;
-    parent     pg_catalog.record;
+    relatives  pg_catalog.record;
     member     pg_catalog.record;
     stranger   pg_catalog.record;
     warning    pg_catalog.text;
@@ -38,15 +40,16 @@ BEGIN
     -- The function and the tombstones share one name, of at most 63 bytes. A renamed table keeps their old name.
     SELECT relnamespace, format('%s.%I', relnamespace::regnamespace,
         'fencepost_deleted_' || CASE WHEN octet_length(relname) > 45 THEN md5(relname) ELSE relname END)
-    INTO home, tombstones FROM pg_class WHERE oid = target;
+    INTO home, own_name FROM pg_class WHERE oid = target;
     SELECT format('%s.%I', pronamespace::regnamespace, proname) INTO installed
     FROM pg_trigger JOIN pg_proc ON pg_proc.oid = tgfoid
     WHERE tgrelid = target AND tgname IN ('fencepost_before', 'fencepost_after');
-    IF installed IS NOT NULL THEN
-        tombstones := installed;
-    ELSIF (SELECT bool_and(tgrelid <> target) FROM pg_trigger WHERE tgfoid = to_regprocedure(tombstones || '()')) THEN
+    tombstones := coalesce(installed, own_name);
+    SELECT min(tgrelid) INTO namesake FROM pg_trigger WHERE tgfoid = to_regprocedure(tombstones || '()')
+    HAVING bool_and(tgrelid <> target);
+    IF FOUND THEN
         RAISE invalid_table_definition
-            USING MESSAGE = format('%s is not fenced: a renamed table uses %s', target, tombstones),
+            USING MESSAGE = format('%s is not fenced: %s, a renamed table or a former child, uses %s', target, namesake, tombstones),
             HINT = 'run `fencepost fence-table --strict --remove` on that table, and then fence both';
     END IF;
 
@@ -68,7 +71,8 @@ BEGIN
     WHERE conrelid = target AND contype = 'p' AND attrelid = target AND attnum = number;
     IF key.names IS NULL THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: it has no primary key', target),
-            HINT = 'add one, so that the fence of a deleted row can be kept';
+            HINT = CASE WHEN EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target) THEN 'fence its parent instead'
+                ELSE 'add one, so that the fence of a deleted row can be kept' END;
     END IF;
 
     IF {keeps_lock} THEN
@@ -118,9 +122,10 @@ BEGIN
         RETURN;
     END IF;
 
-{parent}    IF parent.shares_checks OR (SELECT relispartition FROM pg_class WHERE oid = target) THEN
-        RAISE invalid_table_definition USING MESSAGE = format('%s is not changed: it is part of %s', target, parent.name),
-            HINT = format('name %s instead, whose checks cover its partitions and children', parent.name);
+    IF pg_partition_root(target) <> target THEN
+        RAISE invalid_table_definition
+            USING MESSAGE = format('%s is not changed: it is part of %s', target, pg_partition_root(target)),
+            HINT = 'fence that table instead, which also covers its partitions';
     END IF;
 
     -- This statement locks the table, also if it has the column. So two installations run one after the other.
@@ -129,6 +134,21 @@ BEGIN
         WHERE attrelid = target AND attname = fence) THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: its column %I is unfit', target, fence),
             HINT = 'make it a bigint that is not generated, or name another column';
+    END IF;
+
+{relatives}
+    IF relatives.strict_parent IS NOT NULL THEN
+        RAISE invalid_table_definition USING MESSAGE = format('%s is not changed: it is part of %s', target, relatives.strict_parent),
+            HINT = 'fence that table instead, which also covers its children';
+    ELSIF relatives.strict_child IS NOT NULL THEN
+        RAISE invalid_table_definition
+            USING MESSAGE = format('%s is not changed: its child %s has other checks, and would lose their fences', target, relatives.strict_child),
+            HINT = 'while nobody writes to that table, run `fencepost fence-table --strict --remove` on it, and then run this again';
+    -- Of a former child and its parent, only the table whose name the function has may change it.
+    ELSIF relatives.outsider IS NOT NULL AND tombstones <> own_name THEN
+        RAISE invalid_table_definition
+            USING MESSAGE = format('%s is not changed: it still shares its checks with %s', target, relatives.outsider),
+            HINT = 'run `fencepost fence-table --strict --remove` on the former child, and then run this again';
     END IF;
 
     -- The copies of the key have its types and collations, so both tables agree on which keys are equal.
@@ -171,10 +191,7 @@ BEGIN
 
     -- Partitions inherit row triggers but no statement triggers. Other child tables inherit neither.
     FOR member IN
-        WITH RECURSIVE family (id) AS (
-            SELECT target::oid UNION SELECT inhrelid FROM pg_inherits JOIN family ON inhparent = id
-        )
-        SELECT id::regclass, relispartition AND id <> target AS inherits FROM family JOIN pg_class ON oid = id
+        SELECT oid::regclass AS id, relispartition AS inherits FROM pg_class WHERE oid = ANY (relatives.family)
     LOOP
         EXECUTE format('
             DROP TRIGGER IF EXISTS fencepost_truncate ON %1$s;

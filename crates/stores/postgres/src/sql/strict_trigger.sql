@@ -31,8 +31,11 @@ BEGIN
 
     IF TG_OP = 'TRUNCATE' THEN
         IF head = txid_current() || ':bypass' THEN
-            IF EXISTS (SELECT FROM pg_inherits WHERE TG_RELID IN (inhrelid, inhparent)) THEN
-                RETURN NULL; -- the records also serve other partitions
+            IF EXISTS (SELECT FROM pg_inherits WHERE TG_RELID IN (inhrelid, inhparent)) OR EXISTS (
+                SELECT FROM pg_trigger AS ours JOIN pg_trigger AS other USING (tgfoid)
+                WHERE ours.tgrelid = TG_RELID AND ours.tgname = TG_NAME AND other.tgrelid <> TG_RELID
+            ) THEN
+                RETURN NULL; -- the records also serve other partitions, or the table from which this one was detached
             END IF;
             DELETE FROM %2$s;
             DELETE FROM %6$s;

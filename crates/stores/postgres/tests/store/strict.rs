@@ -4,6 +4,7 @@ mod games;
 mod installing;
 mod kinds;
 mod model;
+mod relatives;
 
 use std::assert_matches;
 

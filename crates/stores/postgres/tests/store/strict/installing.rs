@@ -1,13 +1,10 @@
-//! The installation of a strict table at every start of a service, and its removal.
+//! The installation of a strict table at every start of a service.
 
-use fencepost_core::{
-    error::{Error, ErrorKind},
-    url::StoreUrl,
-};
-use fencepost_postgres::fenced::{FencedTable, NO_FENCE};
+use fencepost_core::url::StoreUrl;
+use fencepost_postgres::fenced::FencedTable;
 use fencepost_servers::PostgresServer;
 
-use super::{ACCEPTED, BASIC, ORDERS, connected, outcome, strict};
+use super::{BASIC, ORDERS, connected};
 
 const PARTITIONS: &str = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY LIST (id); \
     CREATE TABLE one PARTITION OF orders FOR VALUES IN (1)";
@@ -102,64 +99,4 @@ async fn installing_again_keeps_any_declared_lock() {
     assert!(error.to_string().contains("does not exist"), "{error}");
     server.sql("postgres", r#"ALTER TABLE accounts RENAME day TO "a ""b""' || c""#);
     assert_eq!(installed(table.without_lock().install_statements()).await, undeclared);
-}
-
-/// The manual asks for the removal before a table is dropped, so people will also run it for an old partition.
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_partition_or_child_cannot_change_the_checks_of_its_parent() {
-    let server = PostgresServer::start();
-    let children = format!("{ORDERS}; CREATE TABLE one (PRIMARY KEY (id)) INHERITS (orders)");
-    let nested = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY RANGE (id); \
-        CREATE TABLE low PARTITION OF orders FOR VALUES FROM (0) TO (10) PARTITION BY LIST (id); \
-        CREATE TABLE one PARTITION OF low FOR VALUES IN (1)";
-
-    for (database, schema) in [("partitions", PARTITIONS), ("nested", nested), ("children", &*children)] {
-        server.sql("postgres", &format!("CREATE DATABASE {database}"));
-        server.sql(database, schema);
-        let url = StoreUrl::parse(&server.url(database)).unwrap();
-        let part = FencedTable::new("one").unwrap().strict();
-        // Only a child table can be strict on its own, since a partition has no columns of its own.
-        match part.install(url.clone()).await {
-            Ok(()) => assert_eq!(database, "children"),
-            Err(error) => assert!(database != "children" && names_the_parent(&error), "{error}"),
-        }
-        part.remove(url.clone()).await.unwrap();
-
-        let orders = FencedTable::new("orders").unwrap().strict().lock("orders/{id}").unwrap();
-        orders.install(url.clone()).await.unwrap();
-        let intact = server.sql(database, INSTALLED);
-        for refused in [part.remove(url.clone()).await, part.without_lock().install(url).await] {
-            let error = refused.expect_err(database);
-            assert!(names_the_parent(&error), "{error}");
-        }
-        assert_eq!(server.sql(database, INSTALLED), intact, "{database}");
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn a_former_partition_or_child_loses_its_checks_alone() {
-    let children = &*format!("{ORDERS}; CREATE TABLE one () INHERITS (orders)");
-    let partitions = &*format!("{PARTITIONS}; CREATE TABLE rest PARTITION OF orders DEFAULT");
-    for (schema, parting, first, second) in [
-        (partitions, "ALTER TABLE orders DETACH PARTITION one", "one", "orders"),
-        (children, "ALTER TABLE one NO INHERIT orders", "one", "orders"),
-        (children, "ALTER TABLE one NO INHERIT orders", "orders", "one"),
-    ] {
-        let (server, client) = strict(schema).await;
-        server.sql("postgres", parting);
-        let remove = |table| FencedTable::new(table).unwrap().strict().removal_statements().join(";");
-
-        client.batch_execute(&remove(first)).await.unwrap();
-        assert_eq!(outcome(&client, &format!("INSERT INTO {first} VALUES (3); TRUNCATE {first}")).await, ACCEPTED);
-        assert_eq!(outcome(&client, &format!("INSERT INTO {second} VALUES (3)")).await, NO_FENCE, "{second}");
-
-        client.batch_execute(&remove(second)).await.unwrap();
-        assert_eq!(server.value("postgres", "SELECT to_regclass('fencepost_deleted_orders') IS NULL"), "t");
-    }
-}
-
-fn names_the_parent(error: &Error) -> bool {
-    error.kind() == ErrorKind::Misconfigured && error.to_string().contains("is part of public.orders")
 }

@@ -1,5 +1,4 @@
 import fencepost.*;
-import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
@@ -12,16 +11,11 @@ class UpgradeProbe {
                 .redirectError(ProcessBuilder.Redirect.INHERIT);
         Callable<String> work = () -> new String(command.start().getInputStream().readAllBytes()).trim();
 
-        try (Fencepost locks = connect(args[0])) {
+        try (Fencepost locks = Fencepost.builder(args[0]).build()) {
             System.out.println(call(locks, args[1], args[2], work));
         } catch (FencepostException error) {
             System.out.println(error.code());
         }
-    }
-
-    static Fencepost connect(String url) {
-        Fencepost.Builder builder = Fencepost.builder(url);
-        return url.startsWith("http:") ? builder.build() : builder.program(Path.of(System.getenv("PROGRAM"))).open();
     }
 
     static String call(Fencepost locks, String call, String name, Callable<String> work) throws Exception {

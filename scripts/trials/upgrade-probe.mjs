@@ -1,9 +1,8 @@
 // Lets try-upgrade use the Node client of either release from the shell. UpgradeProbe.java does the same for Java.
 //
-//   node upgrade-probe.mjs SERVICE|STORE lock|several|once|tick NAME COMMAND...
+//   node upgrade-probe.mjs SERVICE lock|several|once|tick NAME COMMAND...
 //
-// It runs the command as the work of that call, and prints the result, or else the code of the client's error. For a
-// store, it starts the `fencepost` in the variable PROGRAM as its private service.
+// It runs the command as the work of that call, and prints the result, or else the code of the client's error.
 
 import { execFile } from "node:child_process";
 import { promisify } from "node:util";
@@ -31,8 +30,7 @@ const calls = {
 };
 
 try {
-  const locks = url.startsWith("http:") ? new Fencepost(url) : await Fencepost.open(url, { program: process.env.PROGRAM });
-  console.log(await calls[call](locks));
+  console.log(await calls[call](new Fencepost(url)));
 } catch (error) {
   if (!(error instanceof FencepostError)) throw error;
   console.log(error.code);

@@ -1,7 +1,5 @@
 // One request and its reply, whether they travel by HTTP or on the connection to a private service.
 
-/** The `code` of the error with which a channel reports a service that is too old for this client. */
-export const OUTDATED = "outdated";
 /** The path below `/v1/` of the requests that a channel sends ahead of all others. */
 export const RENEWALS = "leases/renew";
 export const RENEWALS_PATH = `/v1/${RENEWALS}`;
@@ -13,7 +11,7 @@ export interface RawRequest {
   body: string | undefined;
   /** Whether the caller may use `cancel`. */
   isCancellable: boolean;
-  /** Whether an older service must refuse it. An older private service refuses every request. */
+  /** Whether an older shared service must refuse it. */
   needsProtocol: boolean;
   /** Whether the process may exit before the reply. */
   isInBackground: boolean;

@@ -3,7 +3,7 @@
 // makes a lock cheap under load.
 
 import { connect, type Socket } from "node:net";
-import { type Channel, type Exchange, OUTDATED, type RawRequest, type RawResponse, RENEWALS_PATH } from "./exchange.js";
+import { type Channel, type Exchange, type RawRequest, type RawResponse, RENEWALS_PATH } from "./exchange.js";
 import { IdTable } from "./id-table.js";
 
 /** A write takes no further request once it has this many characters, so that little is ever ahead of a renewal. */
@@ -160,9 +160,7 @@ export class PrivateConnection implements Channel {
     if (head === "incomplete") return undefined;
     const call = head && this.#calls.get(head.id);
     if (!head || !call || call.unwritten) {
-      const isHttp = bytes.toString("latin1", start, start + 5) === "HTTP/";
-      const error = new Error("the service has sent a reply to no open request");
-      this.close(isHttp ? Object.assign(error, { code: OUTDATED }) : error);
+      this.close(new Error("the service has sent a reply to no open request"));
       return undefined;
     }
 

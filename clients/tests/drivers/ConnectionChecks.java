@@ -32,10 +32,6 @@ final class ConnectionChecks {
         Check.equal(Check.fails(UnavailableException.class, () -> locks.leader("cut")).code(), "unreachable");
     }
 
-    void outdated() {
-        Check.equal(Check.fails(UnavailableException.class, () -> locks.lock("a", FOREVER)).code(), "outdated");
-    }
-
     /** One caller reads for all, so a turn that is not passed on would leave the others waiting for their timeout. */
     void crowd() throws Exception {
         List<Future<?>> callers = new ArrayList<>();

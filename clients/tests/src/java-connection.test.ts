@@ -26,9 +26,6 @@ describe("Java's connection to a private service", { concurrency: 3, timeout: 18
     });
   });
 
-  it("java: a program that speaks only HTTP ends even a wait without a limit", (test) =>
-    check(test, "outdated", { mock: (socket) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n") }));
-
   it("java: many threads get their own replies, also to requests that fill the socket", (test) => check(test, "crowd"));
 
   it("java: r1: a renewal overtakes the large requests that wait for the socket", (test) => {

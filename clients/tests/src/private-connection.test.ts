@@ -59,11 +59,6 @@ describe("the connection to a private service", { concurrency: true, timeout: 90
     await assert.rejects(locks.leader("a"), { code: "unreachable" });
   });
 
-  it("connections: a program that speaks only HTTP ends even a wait without a limit", async (test) => {
-    await using locks = await openWith(test, ({ socket }) => socket.end("HTTP/1.1 400 Bad Request\r\n\r\n"));
-    await assert.rejects(locks.lock("a"), { code: "outdated", message: /older than this client.*`program`/ });
-  });
-
   it("connections: r1: a renewal overtakes large requests, and a cancelled one among them is never sent", async (test) => {
     const frames: Frame[] = [];
     await using locks = await openWith(test, (frame) => {

@@ -6,8 +6,8 @@
 //! # Design
 //!
 //! **Another schedule counts only while somebody keeps asking about it.** Until that schedule's first run, the service
-//! tells its client to ask again soon. A timer does so, and a preview does not. Rejected: a field that says "timer",
-//! which released clients do not send; believing the last request, which lets a preview silence an alarm.
+//! tells its client to ask again soon. A timer does so, and a preview does not. Rejected: relying on the field
+//! `timer`, which is optional; believing the last request, which lets a preview silence an alarm.
 
 use std::time::Duration;
 

@@ -2,16 +2,14 @@
 //!
 //! # Design
 //!
-//! **A pause is the eighth entry, with the end of the pause as its tick.** An older host skips the ticks before that
-//! entry anyway, since a full log may have dropped them. Rejected: holding the job's lock, which must wait for a
-//! running job, ends with its process on some stores, and starts the missed tick at its end.
-
-use std::iter::repeat_n;
+//! **A pause is an entry without an attempt, whose tick is the end of the pause.** Every host reads the log before a
+//! run anyway. Older logs can have several copies of that entry, in any place. Rejected: holding the job's lock, which
+//! must wait for a running job, ends with its process on some stores, and starts the missed tick at its end.
 
 use fencepost_core::claim::Claimant;
 use serde::{Deserialize, Serialize};
 
-use super::{Dropped, Entry, KEPT_TICKS, TickLog};
+use super::{Dropped, Entry, TickLog};
 use crate::grant_id::GrantId;
 
 /// The attempt of an entry that is a pause. Runs count from 1.
@@ -104,11 +102,7 @@ impl From<Stored> for TickLog {
 
 impl From<TickLog> for Stored {
     fn from(TickLog { mut ticks, pause, dropped }: TickLog) -> Self {
-        if let Some(pause) = pause {
-            // Copies fill a short log up to the eighth place.
-            let place = ticks.len().min(KEPT_TICKS - 1);
-            ticks.splice(place..place, repeat_n(pause, KEPT_TICKS - place));
-        }
+        ticks.extend(pause);
         Self { ticks, dropped }
     }
 }

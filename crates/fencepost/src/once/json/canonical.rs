@@ -39,11 +39,10 @@ impl<P: Purpose> Once<P> {
     }
 }
 
-/// Whether `kept` is what a client has stored for `result`. Older clients have rounded its numbers to 64 bits.
+/// Whether `kept` is what a client has stored for `result`.
 pub(in crate::once) fn is_same(kept: &RawValue, result: &RawValue) -> bool {
     let text_of = |json| super::encode(json).and_then(|json| canonical(&json));
-    let is_equal = matches!((text_of(kept), text_of(result)), (Ok(kept), Ok(result)) if kept == result);
-    is_equal || serde_json::from_str::<Value>(result.get()).is_ok_and(|rounded| rounded.to_string().eq(kept.get()))
+    matches!((text_of(kept), text_of(result)), (Ok(kept), Ok(result)) if kept == result)
 }
 
 /// The recursion is bounded, because `json` has passed [`encode`](super::encode).

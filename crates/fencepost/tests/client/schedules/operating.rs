@@ -121,17 +121,19 @@ async fn a_miss_before_a_pause_counts_again_after_it_and_a_tick_within_it_does_n
     }
 }
 
-/// A host skips the ticks before the eighth entry, and warns of a wrong clock if the first is in the future.
+/// Hosts of the last release recognise a pause by its attempt, 0.
 #[tokio::test]
-async fn a_pause_is_stored_as_the_eighth_entry() {
+async fn a_pause_is_stored_as_one_entry_after_the_ticks() {
     let (locks, clock) = open("pause-stored").await;
-    for _ in 0..10 {
+    for hour in 1..=10 {
         assert_eq!(ended(start(&hourly(&locks), Ok)).await, Ok(Ok(1)));
         locks.jobs().pause("report", HOUR, None).await.unwrap();
         let cell = locks.store().cells().unwrap().read(&LockName::new("ticks/report").unwrap()).await.unwrap();
         let stored: Value = serde_json::from_slice(&cell.unwrap().value).unwrap();
-        let ticks = [0, 7].map(|place| stored["ticks"][place]["tick_unix_ms"].as_u64().unwrap());
-        assert_eq!(ticks, [wall_unix_ms(&clock), wall_unix_ms(&clock) + 3_599_999]);
+        let (pause, ticks) = stored["ticks"].as_array().unwrap().split_last().unwrap();
+        assert_eq!(ticks.len(), hour.min(8));
+        assert_eq!(pause["attempt"], 0);
+        assert_eq!(pause["tick_unix_ms"], wall_unix_ms(&clock) + 3_599_999);
         clock.advance(HOUR);
     }
 }

@@ -89,11 +89,6 @@ final class PrivateConnection {
         }
     }
 
-    /** The program has answered in HTTP, so it does not know these frames. */
-    static final class Outdated extends ProtocolException {
-        private static final long serialVersionUID = 1L;
-    }
-
     /** A {@link ConnectException} tells the caller that no request was sent. */
     PrivateConnection(Path socket) throws IOException {
         channel = SocketChannel.open(StandardProtocolFamily.UNIX);
@@ -350,7 +345,7 @@ final class PrivateConnection {
             }
             return true;
         } catch (NumberFormatException | IndexOutOfBoundsException error) {
-            throw text.startsWith("HTTP/") ? new Outdated() : new ProtocolException("the reply is not Fencepost's");
+            throw new ProtocolException("the reply is not Fencepost's");
         }
     }
 }

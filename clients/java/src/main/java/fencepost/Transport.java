@@ -64,8 +64,6 @@ final class Transport {
         }
         try {
             return read(service, request, service.send(request, encode(request)));
-        } catch (PrivateConnection.Outdated error) {
-            throw Protocol.outdated(service);
         } catch (IOException error) {
             throw unreachable(service, error);
         }
@@ -155,7 +153,7 @@ final class Transport {
             return body;
         }
         if (body != null && isProblem(body)) {
-            boolean isOutdated = Protocol.isFromOlderService(text(body, "type"), text(body, "field"), request.path());
+            boolean isOutdated = Protocol.isFromOlderService(text(body, "type"), text(body, "field"));
             throw isOutdated ? Protocol.outdated(service) : exceptionFor(body, request.name());
         }
 

@@ -93,7 +93,8 @@ public final class Fencepost implements AutoCloseable {
      * holder has reached any of those rows. Name each row that a lock protects, even if the work only reads it. If the
      * call returns, the work is committed, even if a lease has ended just afterwards. A loss interrupts nothing.
      *
-     * <p>In a listener or callback after Spring's commit, the call needs a second connection from the pool.
+     * <p>To write under a lease that you already hold, pass it in {@link Options#lease(Lease)}. To choose a tenant or a
+     * role, use {@link Options#setup}.
      *
      * @throws BusyException if the wait timeout has expired, also behind a row that a paused holder keeps locked
      * @throws StaleException if a lock was lost before the commit; you can repeat the call
@@ -188,6 +189,7 @@ public final class Fencepost implements AutoCloseable {
      */
     public Job lead(String name, String value, Options options, Task<? super Leadership> task) {
         options.refuseManualCheck("lead");
+        options.refuseThoseOfFenced();
         Endpoint election = new Endpoint(state, "elections", name);
         Endpoint.Attempt check = () -> {
             election.checkProtocol();
@@ -337,6 +339,7 @@ public final class Fencepost implements AutoCloseable {
     }
 
     private JsonObject fields(Options options) {
+        options.refuseThoseOfFenced();
         JsonObject fields = options.toFields();
         fields.addProperty("client", label);
         if (options.payload() != null) {

@@ -4,8 +4,7 @@ import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
-import java.sql.Types;
-import java.util.ArrayList;
+import java.sql.Statement;
 import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
@@ -16,6 +15,7 @@ import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.stream.LongStream;
 import java.util.stream.Stream;
 
 /** Sends our own statements through the user's connection, and finds the server's errors below those of an ORM. */
@@ -34,16 +34,38 @@ final class Jdbc {
         }
     }
 
-    /** Runs one or several statements in one request, and returns the rows of the last that has any, as text. */
-    static List<Map<String, String>> query(Connection connection, String script, Collection<?> values)
-            throws SQLException {
+    /** Returns how long the driver waits for a reply, after which it cancels the statement or closes the connection. */
+    static long timeoutMs(Connection connection) throws SQLException {
+        try (Statement statement = connection.createStatement()) {
+            return LongStream.of(connection.getNetworkTimeout(), statement.getQueryTimeout() * 1000L)
+                    .filter(limit -> limit > 0).min().orElse(Long.MAX_VALUE);
+        }
+    }
+
+    /** Whether the driver knows that the server has no transaction open. JDBC itself has no method for that. */
+    static boolean isIdle(Connection connection) {
+        return askDriver(connection, "getTransactionState").equals("IDLE");
+    }
+
+    /** Calls a getter of pgjdbc's connection. With another driver, the answer is empty. */
+    static String askDriver(Connection connection, String getter) {
+        try {
+            Class<?> type = Class.forName("org.postgresql.core.BaseConnection");
+            return String.valueOf(type.getMethod(getter).invoke(connection.unwrap(type)));
+        } catch (ReflectiveOperationException | SQLException | RuntimeException anotherDriver) {
+            return "";
+        }
+    }
+
+    /** Runs one or several statements in one request, and returns the last value of each column, as text. */
+    static Map<String, String> query(Connection connection, String script, Collection<?> values) throws SQLException {
         try (PreparedStatement statement = connection.prepareStatement(script)) {
             return execute(statement, values);
         }
     }
 
     /** Like {@link #query}, but an interrupt cancels the statement, which leaves its transaction failed. */
-    static List<Map<String, String>> queryInterruptibly(Connection connection, String script, Collection<?> values)
+    static Map<String, String> queryInterruptibly(Connection connection, String script, Collection<?> values)
             throws SQLException, InterruptedException {
         AtomicBoolean isDone = new AtomicBoolean();
         try (PreparedStatement statement = connection.prepareStatement(script)) {
@@ -86,33 +108,33 @@ final class Jdbc {
         return withStates(error).anyMatch(each -> each.getSQLState().matches("(08|53|57P|58|XX).*"));
     }
 
-    private static List<Map<String, String>> execute(PreparedStatement statement, Collection<?> values)
-            throws SQLException {
+    private static Map<String, String> execute(PreparedStatement statement, Collection<?> values) throws SQLException {
         int place = 1;
         for (Object value : values) {
-            if (value instanceof String) {
-                statement.setObject(place++, value, Types.OTHER); // so that it also fits a uuid or an enum
-            } else {
-                statement.setObject(place++, value);
-            }
+            statement.setObject(place++, value);
         }
 
-        List<Map<String, String>> rows = List.of();
+        Map<String, String> columns = new HashMap<>();
         boolean hasRows = statement.execute();
         while (hasRows || statement.getUpdateCount() != -1) {
-            rows = hasRows ? read(statement.getResultSet()) : rows;
+            ResultSet row = statement.getResultSet();
+            if (hasRows && row.next()) {
+                for (int column = 1; column <= row.getMetaData().getColumnCount(); column++) {
+                    columns.put(row.getMetaData().getColumnLabel(column), row.getString(column));
+                }
+            }
             hasRows = statement.getMoreResults();
         }
-        return rows;
+        return columns;
     }
 
     /**
      * An interrupt would close a virtual thread's socket. The driver then sends no cancel, and the server doesn't
      * notice while it waits for a lock, so the statement would stay in the queue, and keep its transaction's locks.
      */
-    private static List<Map<String, String>> executeOnAnotherThread(PreparedStatement statement, Collection<?> values)
+    private static Map<String, String> executeOnAnotherThread(PreparedStatement statement, Collection<?> values)
             throws SQLException {
-        Future<List<Map<String, String>>> reply = Background.submitForCaller(() -> execute(statement, values));
+        Future<Map<String, String>> reply = Background.submitForCaller(() -> execute(statement, values));
         boolean isInterrupted = false;
         try {
             while (true) {
@@ -161,17 +183,5 @@ final class Jdbc {
                 .limit(MAX_CAUSES)
                 .filter(each -> each instanceof SQLException failure && failure.getSQLState() != null)
                 .map(SQLException.class::cast);
-    }
-
-    private static List<Map<String, String>> read(ResultSet results) throws SQLException {
-        List<Map<String, String>> rows = new ArrayList<>();
-        while (results.next()) {
-            Map<String, String> row = new HashMap<>();
-            for (int column = 1; column <= results.getMetaData().getColumnCount(); column++) {
-                row.put(results.getMetaData().getColumnLabel(column), results.getString(column));
-            }
-            rows.add(row);
-        }
-        return rows;
     }
 }

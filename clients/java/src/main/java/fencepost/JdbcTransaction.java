@@ -7,9 +7,9 @@ import javax.sql.DataSource;
 
 /** A transaction on a connection of its own from the user's pool. */
 final class JdbcTransaction implements Transaction {
-    private static final String HAS_WRITTEN = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT NULL";
-    private static final String HOLDS_LOCK = "SELECT 1 FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) "
-            + "'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()";
+    private static final String HAS_WRITTEN_OR_LOCKED = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT "
+            + "NULL UNION ALL SELECT 1 FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' "
+            + "AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()";
 
     private final Connection connection;
     private final boolean wasAutoCommit;
@@ -26,8 +26,8 @@ final class JdbcTransaction implements Transaction {
             JdbcTransaction transaction = new JdbcTransaction(connection);
             if (transaction.wasAutoCommit) {
                 connection.setAutoCommit(false);
-            } else {
-                endPoolsTransaction(connection);
+            } else if (!endUnusedTransaction(connection)) {
+                throw insideTransaction();
             }
             return transaction;
         } catch (SQLException | RuntimeException error) {
@@ -49,7 +49,7 @@ final class JdbcTransaction implements Transaction {
     }
 
     @Override
-    public void commit(Checks checks) throws SQLException, InterruptedException {
+    public void commit(Statements checks) throws SQLException, InterruptedException {
         checks.run();
         try {
             connection.commit();
@@ -72,32 +72,21 @@ final class JdbcTransaction implements Transaction {
     }
 
     /**
-     * A pool without auto-commit can leave a transaction open when it sets up a connection. But one that has written or
-     * holds a transaction lock is the user's, whose DataSource shares a connection.
+     * A pool without auto-commit can leave a transaction open when it sets up a connection, and so can a listener that
+     * reads. But one that has written or holds a transaction lock is the user's, so this leaves it, and returns false.
      */
-    private static void endPoolsTransaction(Connection connection) throws SQLException {
+    static boolean endUnusedTransaction(Connection connection) throws SQLException {
         try {
-            // Without a transaction, any advisory lock is the session's. And pg_locks is slow on a busy server.
-            String isUsers = hasBegun(connection) ? HAS_WRITTEN + " UNION ALL " + HOLDS_LOCK : HAS_WRITTEN;
-            if (!Jdbc.query(connection, isUsers, List.of()).isEmpty()) {
-                throw insideTransaction();
+            if (!Jdbc.isIdle(connection) && !Jdbc.query(connection, HAS_WRITTEN_OR_LOCKED, List.of()).isEmpty()) {
+                return false;
             }
         } catch (SQLException error) {
             if (Jdbc.has(error, "25P02")) {
-                throw insideTransaction();
+                return false;
             }
             throw error;
         }
-        connection.commit();
-    }
-
-    /** Any query would begin a transaction itself, so this makes a call that JDBC forbids during one. */
-    private static boolean hasBegun(Connection connection) {
-        try {
-            connection.setReadOnly(connection.isReadOnly());
-            return false;
-        } catch (SQLException | RuntimeException refused) { // a proxy may have wrapped it
-            return true;
-        }
+        connection.commit(); // without a transaction, the driver sends nothing
+        return true;
     }
 }

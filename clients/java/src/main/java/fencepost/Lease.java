@@ -38,6 +38,7 @@ public class Lease implements AutoCloseable {
     private volatile Runnable stopWork;
     private volatile boolean hasCallback;
     private volatile boolean isCheckedManually;
+    private volatile boolean isExclusive;
     /** One for each watchdog, or none if the lease is not in the metrics. */
     private final List<Meter.Hold> holds = new ArrayList<>(1);
 
@@ -125,6 +126,7 @@ public class Lease implements AutoCloseable {
         Consumer<LeaseLostException> callback = options.lossCallback();
         hasCallback = callback != null;
         isCheckedManually = options.checksManually();
+        isExclusive = options.isExclusive();
         Meter meter = endpoint.state.meter;
         if (meter != null) {
             watchdogs.forEach(watchdog -> holds.add(meter.begin(this, watchdog.lock(), watchdog.grant())));
@@ -261,6 +263,14 @@ public class Lease implements AutoCloseable {
 
     void confirm() throws InterruptedException {
         RenewalBatch.confirm(endpoint, watchdogs);
+    }
+
+    HeldLocks held() {
+        return new HeldLocks(List.of(endpoint.lock()), lock -> fence(), List.of(this), interrupt);
+    }
+
+    boolean isExclusive() {
+        return isExclusive;
     }
 
     boolean isReleased() {

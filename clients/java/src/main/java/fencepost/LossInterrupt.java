@@ -8,6 +8,7 @@ final class LossInterrupt {
     // The monitor guards these.
     private boolean isSent;
     private boolean isWithdrawn;
+    private boolean isPostponed;
 
     boolean isHolder() {
         return Thread.currentThread() == holder;
@@ -41,8 +42,24 @@ final class LossInterrupt {
         }
     }
 
-    private synchronized void send() {
-        if (!isSent && !isWithdrawn) {
+    /** On the holder's thread, holds the interrupt back until {@link #resume}. */
+    synchronized void postpone() {
+        isPostponed |= isHolder();
+    }
+
+    synchronized void resume() {
+        isPostponed &= !isHolder();
+        sendIfHolder();
+    }
+
+    synchronized boolean isSent() {
+        return isSent;
+    }
+
+    /** Like {@link #request}, for a thread that may block. */
+    synchronized void send() {
+        isDue = true;
+        if (!isSent && !isWithdrawn && !isPostponed) {
             isSent = true;
             holder.interrupt();
         }

@@ -38,7 +38,8 @@ final class NestingCheck {
             if (conflicts && options.waitMs() > 0 && !hasWarned.getAndSet(true)) {
                 Log.warn("a call waits for " + name + ", which the same thread holds; "
                         + "this lock is not re-entrant, so pass the lease to that call, or use Fencepost.reentrant; "
-                        + "fenced takes its own locks, so remove the lock around it, or name all rows in one call");
+                        + "fenced takes its own locks, so remove the lock around it, or name all rows in one call, "
+                        + "or give it the lease with Options.lease");
             }
             wanted.add(new Hold(thread, name, isPermit));
         }

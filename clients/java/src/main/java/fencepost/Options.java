@@ -30,27 +30,34 @@ public final class Options {
     private final Set<Flag> flags;
     /** It is not among the fields yet, since only the client has the Gson for it. */
     private final Object payload;
+    private final OfFenced ofFenced;
 
     /** The options that only the client reads. */
     private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP }
 
+    /** The options that only {@code fenced} takes. Each can be null. */
+    private record OfFenced(HeldLocks lease, TransactionSetup setup) {
+        static final OfFenced NONE = new OfFenced(null, null);
+    }
+
     private Options(JsonObject fields, long waitMs, Consumer<LeaseLostException> lossCallback, Set<Flag> flags,
-            Object payload) {
+            Object payload, OfFenced ofFenced) {
         this.fields = fields;
         this.waitMs = waitMs;
         this.lossCallback = lossCallback;
         this.flags = flags;
         this.payload = payload;
+        this.ofFenced = ofFenced;
     }
 
     /** Returns options that wait for as long as it takes, even through an outage of the store. */
     public static Options waitForever() {
-        return new Options(new JsonObject(), Long.MAX_VALUE, null, Set.of(), null);
+        return new Options(new JsonObject(), Long.MAX_VALUE, null, Set.of(), null, OfFenced.NONE);
     }
 
     /** Returns options that wait for at most this time, after which the call throws a {@link BusyException}. */
     public static Options waitAtMost(Duration limit) {
-        return new Options(new JsonObject(), Math.max(0, TimeUnit.MILLISECONDS.convert(limit)), null, Set.of(), null);
+        return waitForever().withWaitMs(Math.max(0, TimeUnit.MILLISECONDS.convert(limit)));
     }
 
     /** Returns options that don't wait, so the call throws a {@link BusyException} if the lock is held. */
@@ -80,7 +87,7 @@ public final class Options {
      * if the work runs on another thread, or needs some other way to stop. It is called on a thread of the client.
      */
     public Options onLoss(Consumer<LeaseLostException> callback) {
-        return new Options(fields, waitMs, Objects.requireNonNull(callback), flags, payload);
+        return new Options(fields, waitMs, Objects.requireNonNull(callback), flags, payload, ofFenced);
     }
 
     /**
@@ -104,6 +111,32 @@ public final class Options {
      */
     public Options inTransaction() {
         return with(Flag.IN_TRANSACTION);
+    }
+
+    /**
+     * Lets {@link Fencepost#fenced} write under a lease that you already hold, such as a {@link Leadership} or a
+     * {@link Run}. The call then takes and releases nothing, so a holder that has been replaced gets no new fence. Each
+     * row must name the lock of this lease, which cannot be that of a reader or a permit.
+     *
+     * <p>Calls under one lease take turns, within their wait timeout, and cannot be nested. A loss interrupts the work
+     * as it does elsewhere, but once the commit has begun, the interrupt waits for its outcome.
+     */
+    public Options lease(Lease lease) {
+        return with(new OfFenced(lease.held(), setup()));
+    }
+
+    /** Like {@link #lease(Lease)}, for rows that can name any of these locks. */
+    public Options lease(Several locks) {
+        return with(new OfFenced(locks.held(), setup()));
+    }
+
+    /**
+     * Sets statements that {@link Fencepost#fenced} runs first in each of its transactions: the one that advances the
+     * rows, and that of the work. Use it to choose a tenant, a role or a {@code search_path} with {@code SET LOCAL} or
+     * {@code set_config(name, value, true)}. Behind a pooler, a setting of the session would reach other tenants.
+     */
+    public Options setup(TransactionSetup setup) {
+        return with(new OfFenced(lease(), Objects.requireNonNull(setup)));
     }
 
     /** Takes the lock as a reader. Any number of readers can hold it together, and a writer waits for all of them. */
@@ -143,7 +176,7 @@ public final class Options {
      * because the order of elements does matter.
      */
     public Options payload(Object payload) {
-        return new Options(fields, waitMs, lossCallback, flags, Objects.requireNonNull(payload));
+        return new Options(fields, waitMs, lossCallback, flags, Objects.requireNonNull(payload), ofFenced);
     }
 
     /**
@@ -210,14 +243,39 @@ public final class Options {
         }
     }
 
+    void refuseThoseOfFenced() {
+        if (ofFenced != OfFenced.NONE) {
+            throw new InvalidRequestException("only fenced takes the options lease and setup; leave them out");
+        }
+    }
+
+    /** Returns the options with which {@code fenced} takes its own locks, whose loss interrupts nothing. */
+    Options forLocksOfFenced() {
+        return with(OfFenced.NONE).onLoss(lossCallback == null ? loss -> {} : lossCallback);
+    }
+
+    /** Returns null if there is none. */
+    HeldLocks lease() {
+        return ofFenced.lease();
+    }
+
+    /** Returns null if there is none. */
+    TransactionSetup setup() {
+        return ofFenced.setup();
+    }
+
+    boolean isExclusive() {
+        return !fields.has("shared") && !fields.has("permits");
+    }
+
     Options withWaitMs(long limitMs) {
-        return new Options(fields, limitMs, lossCallback, flags, payload);
+        return new Options(fields, limitMs, lossCallback, flags, payload, ofFenced);
     }
 
     Options with(String field, JsonPrimitive value) {
         JsonObject changed = toFields();
         changed.add(field, value);
-        return new Options(changed, waitMs, lossCallback, flags, payload);
+        return new Options(changed, waitMs, lossCallback, flags, payload, ofFenced);
     }
 
     JsonObject toFields() {
@@ -246,7 +304,11 @@ public final class Options {
     private Options with(Flag flag) {
         Set<Flag> changed = EnumSet.of(flag);
         changed.addAll(flags);
-        return new Options(fields, waitMs, lossCallback, changed, payload);
+        return new Options(fields, waitMs, lossCallback, changed, payload, ofFenced);
+    }
+
+    private Options with(OfFenced changed) {
+        return new Options(fields, waitMs, lossCallback, flags, payload, changed);
     }
 
     private static JsonPrimitive span(Duration time) {

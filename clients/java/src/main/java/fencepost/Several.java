@@ -2,7 +2,6 @@ package fencepost;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
-import com.google.gson.JsonObject;
 import java.util.Arrays;
 import java.util.Collection;
 import java.util.Comparator;
@@ -36,14 +35,13 @@ public final class Several implements AutoCloseable {
     private final Options options;
     private final TransactionCheck transaction;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
-    private final Thread holder = Thread.currentThread();
+    private final LossInterrupt interrupt = new LossInterrupt();
 
     // The monitor guards these.
     /** While this is false, a loss interrupts the wait for the remaining locks, whatever the options say. */
     private boolean hasAllLocks;
     /** False after the first loss or the release, so that the holder is told at most once. */
     private boolean reportsLoss = true;
-    private boolean hasInterrupted;
 
     private Several(Transport transport, Collection<String> names, Options options) {
         if (names.isEmpty() || names.size() > MAX_NAMES) {
@@ -73,7 +71,7 @@ public final class Several implements AutoCloseable {
             several.check();
             return several;
         } catch (InterruptedException interrupted) {
-            boolean isFromLoss = several.hasInterrupted();
+            boolean isFromLoss = several.interrupt.isSent();
             LeaseLostException loss = several.end();
             if (isFromLoss && loss != null) {
                 throw loss;
@@ -119,11 +117,8 @@ public final class Several implements AutoCloseable {
         }
     }
 
-    /** Renews all the leases now, and so throws a {@link LeaseLostException} unless the store still has them. */
-    void confirm() throws InterruptedException {
-        for (Lease lease : leases) {
-            lease.confirm();
-        }
+    HeldLocks held() {
+        return new HeldLocks(names, this::fence, leases, interrupt);
     }
 
     /**
@@ -132,9 +127,7 @@ public final class Several implements AutoCloseable {
      */
     private void takeAll(Fencepost locks, Options each) throws InterruptedException {
         Stopwatch began = new Stopwatch();
-        JsonObject fields = options.toFields();
-        boolean isExclusive = !fields.has("shared") && !fields.has("permits"); // the service takes no others together
-        if (names.size() == 1 || !isExclusive) {
+        if (names.size() == 1 || !options.isExclusive()) { // the service takes no others together
             takeOneByOne(locks, each, began);
             return;
         }
@@ -168,8 +161,7 @@ public final class Several implements AutoCloseable {
             }
             reportsLoss = false;
             if (!hasAllLocks || callback == null && !options.checksManually()) {
-                hasInterrupted = true;
-                holder.interrupt();
+                interrupt.send();
                 return;
             }
         }
@@ -178,18 +170,11 @@ public final class Several implements AutoCloseable {
         }
     }
 
-    private synchronized boolean hasInterrupted() {
-        return hasInterrupted;
-    }
-
     /** Releases the locks, and returns a loss or null. */
     LeaseLostException end() {
         synchronized (this) {
             reportsLoss = false;
-            if (hasInterrupted && Thread.currentThread() == holder) {
-                hasInterrupted = false;
-                Thread.interrupted();
-            }
+            interrupt.withdraw();
         }
         return leases.size() == 1 ? leases.get(0).end() : endEach();
     }

@@ -59,24 +59,29 @@ final class Spring {
         return !(Boolean) call(THREAD, null, "isSynchronizationActive") || SpringStack.isInAfterCommit();
     }
 
+    /** Whether the transaction has changed settings of its connection, which Spring still has to restore. */
+    boolean hasChangedConnection() {
+        return isInTransaction() && ((Boolean) call(THREAD, null, "isCurrentTransactionReadOnly")
+                || call(THREAD, null, "getCurrentTransactionIsolationLevel") != null);
+    }
+
     /** Whether Spring's test framework has begun a transaction around the test on this thread. */
     boolean isInTestTransaction() {
         return has(loader, TEST) && (Boolean) call(TEST, null, "isActive");
     }
 
     Object newManager(DataSource pool) {
-        try {
-            return type(JDBC_MANAGER).getConstructor(DataSource.class).newInstance(pool);
-        } catch (ReflectiveOperationException error) {
-            throw unusable(error);
-        }
+        return create(JDBC_MANAGER, DataSource.class, pool);
     }
 
     /** Returns a TransactionDefinition with the propagation REQUIRES_NEW. */
     Object requiresNew() {
+        return create("transaction.support.DefaultTransactionDefinition", int.class, PROPAGATION_REQUIRES_NEW);
+    }
+
+    Object create(String type, Class<?> parameter, Object argument) {
         try {
-            return type("transaction.support.DefaultTransactionDefinition").getConstructor(int.class)
-                    .newInstance(PROPAGATION_REQUIRES_NEW);
+            return type(type).getConstructor(parameter).newInstance(argument);
         } catch (ReflectiveOperationException error) {
             throw unusable(error);
         }
@@ -157,7 +162,7 @@ final class Spring {
         return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
-    private static FencepostException unusable(ReflectiveOperationException error) {
+    static FencepostException unusable(ReflectiveOperationException error) {
         return new FencepostException("unsupported", "cannot use Spring's transactions (" + error + "); pass a "
                 + "transaction manager for one DataSource, such as JpaTransactionManager", error);
     }

@@ -1,5 +1,6 @@
 package fencepost;
 
+import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
@@ -16,6 +17,10 @@ public final class SpringTransactions {
     private static final int UNKNOWN = 2;
     /** The number of callbacks that our commit always registers. Any further callback is the program's. */
     private static final int OWN_CALLBACKS = 2;
+    private static final String CONNECTION_HOLDER = "jdbc.datasource.ConnectionHolder";
+    /** The server runs the query of such a cursor at the commit, which then fails. */
+    private static final String FORBID_COMMIT = "DECLARE fencepost_failed CURSOR WITH HOLD FOR "
+            + "SELECT pg_catalog.current_setting('the transaction has failed')";
 
     final DataSource pool;
 
@@ -50,16 +55,28 @@ public final class SpringTransactions {
         return spring == null ? null : new SpringTransactions(spring, spring.newManager(pool));
     }
 
-    /** Returns null unless Spring has begun a transaction on this thread. */
-    static Connection currentConnection(DataSource pool) {
+    /**
+     * Returns a view of the pool whose connections are in this thread's transaction, and obey its timeout. It is null
+     * unless Spring has begun one.
+     */
+    static DataSource currentTransactionOf(DataSource pool) {
         Spring spring = Spring.findWithJdbc(pool);
-        boolean isOpen = spring != null && spring.isInTransaction();
-        return isOpen ? (Connection) spring.call(Spring.CONNECTIONS, null, "getConnection", pool) : null;
+        return spring == null || !spring.isInTransaction()
+                ? null
+                : (DataSource) spring.create("jdbc.datasource.TransactionAwareDataSourceProxy", DataSource.class, pool);
     }
 
-    void refuseOpenTransaction() {
+    /** Refuses an open transaction, and frees the thread's connections, which the lock's holder may be waiting for. */
+    void prepareThread() throws SQLException {
         if (spring.isInTransaction() && !spring.hasTransactionEnded()) {
             throw JdbcTransaction.insideTransaction();
+        }
+        if (!spring.hasChangedConnection()) {
+            EntityManagers.releaseConnections(spring);
+        }
+        // A DataSource that shares a connection can hand out a transaction that Spring doesn't know, and would end.
+        if (resourceOf(pool) == null) {
+            JdbcTransaction.begin(pool).close();
         }
     }
 
@@ -74,9 +91,33 @@ public final class SpringTransactions {
         }
     }
 
+    private Object resourceOf(Object factory) {
+        return spring.call(Spring.THREAD, null, "getResource", factory);
+    }
+
+    /**
+     * In a listener after a commit of JDBC's manager, returns the connection that it keeps until all listeners have
+     * returned. Enough listeners that each needed another would wait for each other. Returns null if there is none.
+     */
+    private Connection connectionOfEndedTransaction(Object resource) {
+        if (!spring.type(CONNECTION_HOLDER).isInstance(resource) || spring.hasChangedConnection()) {
+            return null;
+        }
+        try {
+            Method isManaged = spring.type(CONNECTION_HOLDER).getDeclaredMethod("isTransactionActive");
+            if (!isManaged.trySetAccessible() || !(Boolean) isManaged.invoke(resource)) {
+                return null;
+            }
+            Connection connection = (Connection) spring.call(CONNECTION_HOLDER, resource, "getConnection");
+            return !connection.isReadOnly() && JdbcTransaction.endUnusedTransaction(connection) ? connection : null;
+        } catch (ReflectiveOperationException | SQLException unusable) {
+            return null;
+        }
+    }
+
     private final class Open implements Transaction {
         private final Object factory = Spring.call(manager.getClass(), manager, "getResourceFactory");
-        /** The EntityManager of the web request, while the work has another. */
+        /** The EntityManager of the web request, or the holder of an ended transaction, while the work has another. */
         private Object suspended;
         private Object status;
         private Connection connection;
@@ -88,19 +129,30 @@ public final class SpringTransactions {
         void begin() {
             // With open-in-view, JPA would give the work the entities that the request has read before the lock.
             // Spring itself sets a resource aside that belongs to some other scope.
-            Object resource = spring.call(Spring.THREAD, null, "getResource", factory);
+            Object resource = resourceOf(factory);
+            Connection idle = connectionOfEndedTransaction(resource);
             String holder = "transaction.support.ResourceHolderSupport";
-            if (resource != null && !(Boolean) spring.call(holder, resource, "isSynchronizedWithTransaction")) {
+            if (idle != null
+                    || resource != null && !(Boolean) spring.call(holder, resource, "isSynchronizedWithTransaction")) {
                 suspended = spring.call(Spring.THREAD, null, "unbindResource", factory);
+            }
+            if (idle != null) {
+                spring.call(Spring.THREAD, null, "bindResource", factory,
+                        spring.create(CONNECTION_HOLDER, Connection.class, idle));
             }
 
             // In a listener after a commit, the default would join the transaction that has ended, and never commit.
             status = spring.call(Spring.MANAGER, manager, "getTransaction", spring.requiresNew());
-            if (!(Boolean) spring.call(Spring.THREAD, null, "hasResource", pool)) {
+            if (resourceOf(pool) == null) {
                 throw new InvalidRequestException("the transaction manager does not share its JDBC connection, so the "
                         + "work has not run; give the EntityManagerFactory the JpaVendorAdapter of your provider");
             }
             connection = (Connection) spring.call(Spring.CONNECTIONS, null, "getConnection", pool);
+        }
+
+        @Override
+        public void bypassCache(List<FencedRow> rows) {
+            EntityManagers.bypassCache(spring, resourceOf(factory), rows);
         }
 
         @Override
@@ -109,14 +161,19 @@ public final class SpringTransactions {
         }
 
         @Override
-        public void commit(Checks checks) throws SQLException, InterruptedException {
+        public void commit(Statements checks) throws SQLException, InterruptedException {
             refuseRollbackOnly();
             // The program's own callbacks before the commit can still write or fail, so the checks must follow them.
             spring.synchronize("beforeCommit", unused -> {
                 runChecks(checks);
-                if (((List<?>) spring.call(Spring.THREAD, null, "getSynchronizations")).size() > OWN_CALLBACKS) {
-                    spring.synchronize("beforeCompletion", none -> refuseFailedTransaction());
-                }
+                List<?> callbacks = (List<?>) spring.call(Spring.THREAD, null, "getSynchronizations");
+                spring.synchronize("beforeCompletion", none -> {
+                    if (callbacks.size() > OWN_CALLBACKS) {
+                        refuseFailedTransaction();
+                    }
+                    // Otherwise Spring would give it to a listener, even after Hibernate has released it.
+                    spring.call(Spring.CONNECTIONS, null, "releaseConnection", connection, pool);
+                });
             });
             spring.synchronize("afterCompletion", outcome -> completion = (Integer) outcome[0]);
             try {
@@ -143,7 +200,7 @@ public final class SpringTransactions {
             }
         }
 
-        private void runChecks(Checks checks) {
+        private void runChecks(Statements checks) {
             try {
                 spring.call(Spring.STATUS, status, "flush");
                 checks.run();
@@ -167,7 +224,7 @@ public final class SpringTransactions {
                 failure = !Jdbc.has(error, "25P02") ? error : new FencepostException("aborted", "a statement of a "
                         + "beforeCompletion callback has failed, so nothing was committed; see Spring's log", error);
                 try {
-                    Jdbc.query(connection, "ROLLBACK; BEGIN; " + Sql.FORBID_COMMIT, List.of());
+                    Jdbc.query(connection, "ROLLBACK; BEGIN; " + FORBID_COMMIT, List.of());
                 } catch (SQLException isBroken) {
                     failure.addSuppressed(isBroken);
                 }
@@ -192,6 +249,7 @@ public final class SpringTransactions {
                 // The server rolls back when a connection ends, and the caller needs the error of the work.
             } finally {
                 if (suspended != null) {
+                    spring.call(Spring.THREAD, null, "unbindResourceIfPossible", factory);
                     spring.call(Spring.THREAD, null, "bindResource", factory, suspended);
                 }
             }

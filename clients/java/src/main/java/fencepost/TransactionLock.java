@@ -75,13 +75,13 @@ public final class TransactionLock {
      * @throws InterruptedException if the thread is interrupted; roll the transaction back then
      */
     public void take(Connection connection, Options options) throws SQLException, InterruptedException {
+        options.refuseThoseOfFenced();
         if (!options.toFields().keySet().isEmpty()) {
             throw new InvalidRequestException("a transaction lock has no lease, so pass only a wait timeout");
         }
         Jdbc.requirePostgres(connection, "a transaction lock");
         if (connection.getAutoCommit()) {
-            throw new InvalidRequestException("no transaction is open, so the lock would end at once; call "
-                    + "setAutoCommit(false) first, or in Spring, pass the DataSource inside a @Transactional method");
+            throw outsideTransaction();
         }
 
         Stopwatch began = new Stopwatch();
@@ -89,14 +89,13 @@ public final class TransactionLock {
         if (locks.size() == 1 && answerOf(Jdbc.query(connection, Sql.LOCK_TRY, first)).equals("taken")) {
             return;
         }
-        // At its network timeout, the driver would close the connection.
-        int timeoutMs = connection.getNetworkTimeout();
-        long longestMs = timeoutMs > 0 ? timeoutMs / 2 : LONGEST_WAIT_MS;
+        // The driver sends a script without a statement of another thread in between, so overlapping calls take turns.
         String script = String.join("; ", Sql.LOCK_ARGUMENTS, Sql.LOCK_WAIT, Sql.LOCK_ANSWER);
         String keys = locks.keySet().stream().map(String::valueOf).collect(Collectors.joining(",", "{", "}"));
         while (!Thread.interrupted()) {
+            long longestMs = Math.min(Jdbc.timeoutMs(connection) / 2, LONGEST_WAIT_MS);
             long leftMs = Math.min(Math.max(options.waitMs() - began.elapsedMs(), 0), longestMs);
-            String answer = answerOf(Jdbc.queryInterruptibly(connection, script, List.of(leftMs + " ms", keys)));
+            String answer = answerOf(Jdbc.queryInterruptibly(connection, script, List.of(leftMs + " ms", keys, keys)));
             if (answer.equals("taken")) {
                 return;
             }
@@ -111,19 +110,20 @@ public final class TransactionLock {
 
     /**
      * Like {@link #take(Connection, Options)}, in the transaction that Spring has begun for this pool. It throws only
-     * unchecked exceptions, because {@code @Transactional} commits after a checked one.
+     * unchecked exceptions, because {@code @Transactional} commits after a checked one. If the transaction has a
+     * timeout, that also ends the wait, with Spring's {@code TransactionTimedOutException}.
      *
      * @throws InvalidRequestException if Spring has no such transaction on this thread
      * @throws FencepostException with the code {@code database} if a statement fails, as after a deadlock, or
      *     {@code interrupted}; the original exception is its cause
      */
     public void take(DataSource pool, Options options) {
-        Connection connection = SpringTransactions.currentConnection(pool);
-        if (connection == null) {
+        DataSource current = SpringTransactions.currentTransactionOf(pool);
+        if (current == null) {
             throw new InvalidRequestException("Spring has no transaction on this DataSource, so the lock would end at "
                     + "once; make the method @Transactional, or without Spring, pass your transaction's Connection");
         }
-        try {
+        try (Connection connection = current.getConnection()) {
             take(connection, options);
         } catch (SQLException error) {
             throw new FencepostException("database", "cannot take the transaction lock: " + error.getMessage(), error);
@@ -134,15 +134,21 @@ public final class TransactionLock {
     }
 
     /** Returns the server's answer, unless that is a refusal. */
-    private static String answerOf(List<Map<String, String>> rows) {
-        String answer = rows.get(0).get("answer");
+    private static String answerOf(Map<String, String> reply) {
+        String answer = reply.get("answer");
         return switch (answer) {
+            case "outside" -> throw outsideTransaction();
             case "standby" -> throw new InvalidRequestException(
                     "the server is a standby, where a lock excludes no writer; connect to the primary");
             case "snapshot" -> throw new InvalidRequestException("the transaction's snapshot would hide the writes of "
                     + "the lock's last holder; use the isolation level READ COMMITTED");
             default -> answer;
         };
+    }
+
+    private static InvalidRequestException outsideTransaction() {
+        return new InvalidRequestException("no transaction is open, so the lock would end at once; call "
+                + "setAutoCommit(false) first, or in Spring, pass the DataSource inside a @Transactional method");
     }
 
     private static long key(String namespace, String name) {

@@ -5,7 +5,6 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.List;
 
 /**
  * Keeps the work of {@code fenced} from ending its transaction, by giving it a proxy of the connection. The server
@@ -18,19 +17,14 @@ final class WorkConnection {
     private static final String INVALID_TRANSACTION_TERMINATION = "2D000";
 
     private final Connection connection;
-    private final List<String> fences;
+    private final FencedSteps steps;
     /** The first call that was refused, or null. Later ones mostly come from cleaning up after it. */
     private volatile SQLException refusal;
     private volatile boolean hasRolledBack;
 
-    WorkConnection(Connection connection, List<String> fences) {
+    WorkConnection(Connection connection, FencedSteps steps) {
         this.connection = connection;
-        this.fences = fences;
-    }
-
-    /** Shows the fences to the tables, and makes the server refuse a commit of this transaction. */
-    void prepare() throws SQLException {
-        Jdbc.query(connection, Sql.DECLARE + "; " + Sql.FORBID_COMMIT, fences);
+        this.steps = steps;
     }
 
     /** Runs the work. If that fails after a refusal, the refusal is the reason, however the work has wrapped it. */
@@ -69,7 +63,7 @@ final class WorkConnection {
         } else if (name.equals("rollback") && arguments == null) { // or else it has a savepoint
             hasRolledBack = true;
             connection.rollback();
-            prepare();
+            steps.beginWork(connection);
             return null;
         } else if (name.equals("equals")) {
             return proxy == arguments[0];

@@ -1,0 +1,107 @@
+// How the Java client uses a database, beyond the shared cases. The assertions are in the classes of ../drivers.
+
+import { once } from "node:events";
+import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { connect } from "node:net";
+import { tmpdir } from "node:os";
+import { describe, it, type TestContext } from "node:test";
+import { eventually, run, Server, Servers } from "./servers.js";
+
+/** Without Spring on the class path, the client uses plain JDBC. */
+const JDBC = "classes:lib/*:spring/HikariCP.jar:spring/slf4j-api.jar:spring/slf4j-nop.jar";
+const SPRING = "classes:lib/*:spring/*:hibernate/*";
+
+const WITH_BOTH = {
+  "FencedStepChecks requests": "fenced needs three requests for any number of rows",
+  "FencedStepChecks cuts": "the database agrees with the outcome of fenced, wherever its connection is cut",
+  "FencedRecipes tenants": "the manual's setup keeps tenants apart behind PgBouncer",
+};
+
+const WITH_JDBC = {
+  "FencedStepChecks keys": "fenced finds a row by every type of key that the driver knows",
+  "FencedStepChecks driverOptions": "fenced works with the driver's other modes, and keeps the isolation level",
+  "FencedStepChecks oldTable": "fenced refuses a table that lacks the functions, and names the command",
+  "FencedRecipes schemas": "a setup can choose a role and a search_path behind PgBouncer",
+  "FencedRecipes leader": "the manual's leader cannot overwrite its successor, and goes on when it leads again",
+  "HeldLeaseChecks holders": "fenced writes under several locks and under a run, and releases nothing",
+  "HeldLeaseChecks deposedLeader": "a deposed leader gets no new fence, and is rejected",
+  "HeldLeaseChecks overlaps": "calls that overlap under one lease lose no update",
+  "HeldLeaseChecks refusals": "fenced refuses a nested call, and a lease that cannot protect the rows",
+  "HeldLeaseChecks lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
+};
+
+const WITH_SPRING = {
+  "LockWaitChecks overlaps": "transaction locks that overlap on one connection each get their own answer",
+  "LockWaitChecks driverTimeouts": "fenced and a transaction lock wait longer than the driver's timeouts",
+  "LockWaitChecks springTimeout": "the timeout of Spring's transaction ends the wait for a transaction lock",
+  "OrmChecks openInView": "fenced cannot exhaust the pool under open-in-view, and the request goes on",
+  "OrmChecks waitingRequests": "requests hold no connection while fenced waits for the lock",
+  "OrmChecks streamedResult": "fenced leaves a request the connection of a result that it is still reading",
+  "OrmChecks listenersWithHibernate": "fenced cannot exhaust the pool in listeners after Hibernate's commit",
+  "OrmChecks listenersWithJdbc": "fenced cannot exhaust the pool in listeners after JDBC's commit",
+  "OrmChecks wireWithHibernate": "fenced needs three requests with Hibernate too, and survives a cut at each",
+  "OrmChecks sharedCache": "no second-level cache answers the work of fenced",
+  "OrmChecks managerWithSettings": "the work of fenced keeps what the transaction manager has set for it",
+};
+
+describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
+  for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_JDBC })) {
+    it(`java: with JDBC, ${promise}`, (test) => runCheck(test, ["java", "-cp", JDBC], check));
+  }
+  for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_SPRING })) {
+    it(`java: with Spring, ${promise}`, (test) => runCheck(test, ["java", "-cp", SPRING], check));
+  }
+
+  const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
+  it("java: a loss during the commit of fenced does not hide its outcome from a virtual thread", { skip }, (test) =>
+    runCheck(test, [`${process.env.NEW_JAVA}`, "-Dvirtual=true", "-cp", JDBC], "HeldLeaseChecks lossDuringCommit"),
+  );
+});
+
+async function runCheck(test: TestContext, [java = "", ...flags]: string[], check: string): Promise<void> {
+  const servers = new Servers(test);
+  const [redis, postgres] = await Promise.all([servers.redis(), servers.postgres()]);
+  symlinkSync(`${process.env.FENCEPOST}`, `${servers.folder}/fencepost`);
+  const env = {
+    ...process.env,
+    PATH: `${servers.folder}:${process.env.PATH}`,
+    FENCEPOST_STORE: `${redis.url}?fence=clock`,
+    DATABASE_URL: postgres.url,
+    POOLER_URL: /tenants|schemas/.test(check) ? await startPooler(test, postgres) : undefined,
+  };
+  const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, ...check.split(" ")];
+  await run(java, args, { env, timeout: 180_000, killSignal: "SIGKILL" });
+}
+
+/** Starts PgBouncer in transaction mode, and returns the URL for the role `shop`. */
+async function startPooler(test: TestContext, postgres: Server): Promise<string> {
+  const cwd = mkdtempSync(`${tmpdir()}/pgbouncer-`);
+  chmodSync(cwd, 0o755);
+  const { port } = postgres; // on another loopback address
+  const settings = `[databases]
+postgres = host=127.0.0.1 port=${port} user=shop
+[pgbouncer]
+listen_addr = 127.0.0.2
+listen_port = ${port}
+unix_socket_dir =
+auth_type = any
+pool_mode = transaction
+default_pool_size = 2
+ignore_startup_parameters = extra_float_digits
+`;
+  writeFileSync(`${cwd}/pgbouncer.ini`, settings, { mode: 0o644 });
+  // PgBouncer refuses to run as root.
+  const user = process.getuid?.() === 0 ? { uid: 65534, gid: 65534 } : undefined;
+  const pooler = new Server(port, "pgbouncer", ["pgbouncer.ini"], { cwd, ...user });
+  test.after(() => pooler.kill().then(() => rmSync(cwd, { recursive: true })));
+  await pooler.launch();
+
+  const url = `postgresql://127.0.0.2:${port}/postgres?user=shop&prepareThreshold=0`;
+  await eventually(async () => {
+    const socket = connect(port, "127.0.0.2");
+    return once(socket, "connect")
+      .then(Boolean, () => false)
+      .finally(() => socket.destroy());
+  });
+  return url;
+}

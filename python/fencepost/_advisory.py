@@ -7,6 +7,8 @@ of `lock_wait.sql`, which waits with a limit. The block comes second because the
 The server waits, so waiters are served in order and wake at once. Python's drivers cancel the statement of a cancelled
 caller. sqlx does not, so the same wait in Rust is short and repeated. Rejected: polling.
 
+The block gets its arguments and leaves its answer in the transaction's settings, so calls on a connection take turns.
+
 The statements have a fixed set of texts, so that they do not flood `pg_stat_statements`.
 """
 
@@ -17,16 +19,14 @@ import itertools
 import math
 import re
 from collections.abc import Callable, Iterable, Sequence
-from typing import Any
+from typing import Any, NamedTuple
 
-from fencepost import _native, _transactions
+from fencepost import _drivers, _native, _transactions
 from fencepost._greenlets import current_hub
 from fencepost._options import Deadline, Span
 from fencepost._tables import SHARED
+from fencepost._turns import Turn
 from fencepost.errors import Busy, Invalid, Unsupported
-
-Send = Callable[[Sequence[str], "Sequence[object] | None"], Sequence[Sequence[Any]]]
-"""Runs statements, with the parameters of the first, and returns the rows of the last."""
 
 # All sessions share the server's table of locks, which has room for 6,400 by default.
 _MAX_NAMES = 1000
@@ -46,16 +46,33 @@ _MAY_TAKE_SESSION_LOCKS = """
     pg_catalog.has_function_privilege('pg_catalog.pg_advisory_unlock(bigint)', 'EXECUTE')"""
 
 
+class Statement(NamedTuple):
+    """A statement and its parameters."""
+
+    sql: str
+    values: Sequence[object] | None = None
+
+
+class Style(NamedTuple):
+    """How a driver takes statements."""
+
+    marker: str
+    """Its form of a parameter, with `{}` for the number."""
+    takes_scripts: bool
+    """Whether it gets several statements in one text, which can have no parameters."""
+
+    def bind(self, name: str, *texts: str) -> Statement:
+        """Return a shared statement with these parameters, which must contain no quotes."""
+        sql = SHARED[name]
+        for number, text in enumerate(texts, 1):
+            sql = sql.replace(f"${number}", f"'{text}'" if self.takes_scripts else self.marker.format(number))
+        return Statement(sql, None if self.takes_scripts else texts)
+
+
 class Request:
-    """One call of `transaction_lock`. While it `goes_on`, send its `statements`, and `note` the answer."""
+    """One call of `transaction_lock`."""
 
-    sends_scripts = True
-    """Whether the driver gets several statements in one text, which can have no parameters."""
-
-    def __init__(
-        self, dialect: str, names: str | Iterable[str], wait: Span | None, namespace: str | None, marker: str = "%s"
-    ) -> None:
-        """`marker` is the driver's form of a parameter, with `{}` for its number."""
+    def __init__(self, dialect: str, names: str | Iterable[str], wait: Span | None, namespace: str | None) -> None:
         self.goes_on = dialect == "postgresql"
         if not (self.goes_on or (dialect == "sqlite" and _transactions.is_in_test)):
             for_tests = "; in a test, a `MemoryStore` lets the call pass" if dialect == "sqlite" else ""
@@ -70,47 +87,90 @@ class Request:
         self._keys = sorted(self._names)
         self._wait = None if wait is None else _native.seconds(wait)
         self._deadline = Deadline(self._wait)
-        self._marker = marker
         self._is_first = True
 
-    def acquire(self, send: Send) -> None:
-        """Take the locks with a blocking driver."""
+    def acquire(self, connection: Any) -> None:
+        """Take the locks on a blocking connection of psycopg or psycopg2."""
+
+        def send(statements: Sequence[Statement]) -> str:
+            if _drivers.commits_each_statement(connection):
+                raise outside_transaction("turn autocommit off, or begin one, as in `with connection.transaction():`")
+            return str(_drivers.send(connection, [sql for sql, _ in statements], statements[0].values)[0][0])
+
+        self.acquire_through(connection, send, Turn.wait, Style("%s", takes_scripts=True))
+
+    def acquire_through(
+        self, connection: Any, send: Callable[[Sequence[Statement]], str], wait: Callable[[Turn], object], style: Style
+    ) -> None:
+        """Take the locks on the driver's connection. `send` runs statements, and returns the answer of the last."""
+        if not self.goes_on:
+            return
         # The driver may block all greenlets of the thread, and one of them may be the holder.
         hub = current_hub()
-        while self.goes_on:
-            answer = send(*self.statements(may_wait=not hub))[0][0]
-            self.note(answer)
-            if hub and answer not in ("taken", "denied"):
-                hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
+        with Turn(_drivers.identity(connection)) as turn:
+            wait(turn)
+            if not _drivers.is_async(connection):
+                _drivers.sync(connection)
+            while self.goes_on:
+                answer = send(self._next_statements(connection, turn, style, may_wait=not hub))
+                self._note(connection, answer)
+                if hub and answer not in ("taken", "denied"):
+                    hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
 
-    def statements(self, *, may_wait: bool = True) -> tuple[list[str], Sequence[object] | None]:
-        """Return the next statements, and the parameters of the first."""
+    async def acquire_async(self, connection: Any) -> None:
+        """Take the locks on a connection of asyncpg, or an `AsyncConnection` of psycopg."""
+        is_asyncpg = _drivers.is_asyncpg(connection)
+        style = Style("${}" if is_asyncpg else "%s", takes_scripts=not is_asyncpg)
+        with Turn(_drivers.identity(connection)) as turn:
+            await turn.wait_async()
+            while self.goes_on:
+                await _drivers.sync_async(connection)
+                if _drivers.commits_each_statement(connection):
+                    raise outside_transaction("begin one first, as in `async with connection.transaction():`")
+                *earlier, last = self._next_statements(connection, turn, style, may_wait=True)
+                if is_asyncpg:
+                    for sql, values in earlier:
+                        await connection.execute(sql, *values or ())
+                    answer = await connection.fetchval(last.sql, *last.values or ())
+                else:
+                    answer = await _in_one_request(connection, [*earlier, last])
+                self._note(connection, answer)
+
+    def _next_statements(self, connection: Any, turn: Turn, style: Style, *, may_wait: bool) -> list[Statement]:
         is_first, self._is_first = self._is_first, False
-        if is_first and may_wait and self._wait is None:
+        # After `gather` has raised, the other calls go on. Without autocommit, they would begin a new transaction.
+        if (turn.was_queued or not is_first) and _drivers.is_idle(connection):
+            raise outside_transaction("wait for this call before you commit or roll back")
+
+        marker = style.marker
+        timeout = _drivers.timeout_of(connection)
+        if is_first and may_wait and self._wait is None and timeout is None:
             # Each count has its own text, so the last key fills the list up to a power of two.
             count = 1 << (len(self._keys) - 1).bit_length()
-            return [_wait_for_all(self._marker, count)], self._keys + self._keys[-1:] * (count - len(self._keys))
+            return [Statement(_wait_for_all(marker, count), self._keys + self._keys[-1:] * (count - len(self._keys)))]
         if is_first and len(self._keys) == 1:
-            return [SHARED["lock_try"].replace("$1", self._marker.format(1))], self._keys
+            return [Statement(SHARED["lock_try"].replace("$1", marker.format(1)), self._keys)]
         if is_first and len(self._keys) <= _MAX_TRIED:
-            query, places = _with_parameters(_try_all_or_none(len(self._keys)), self._marker)
-            return [query], [self._keys[place] for place in places]
-        wait_ms = math.ceil((self._deadline.left(_LONGEST_WAIT if may_wait else 0) or 0) * 1000)
-        values = [f"{wait_ms:d} ms", "{" + ",".join(map(str, self._keys)) + "}"]
-        wait, keys = (f"'{value}'" for value in values) if self.sends_scripts else map(self._marker.format, (1, 2))
-        arguments = SHARED["lock_arguments"].replace("$1", wait).replace("$2", keys)
-        return [arguments, SHARED["lock_wait"], SHARED["lock_answer"]], None if self.sends_scripts else values
+            query, places = _with_parameters(_try_all_or_none(len(self._keys)), marker)
+            return [Statement(query, [self._keys[place] for place in places])]
 
-    def note(self, answer: str) -> None:
+        # A driver that gives up cancels the statement, which aborts the transaction, or even leaves it running.
+        longest = min(_LONGEST_WAIT, (timeout or math.inf) / 2) if may_wait else 0
+        wait = f"{math.ceil((self._deadline.left(longest) or 0) * 1000):d} ms"
+        keys = "{" + ",".join(map(str, self._keys)) + "}"
+        return [style.bind("lock_arguments", wait, keys), style.bind("lock_wait"), style.bind("lock_answer", keys)]
+
+    def _note(self, connection: Any, answer: str) -> None:
         """Raise if the server has refused the locks, or if the wait timeout has expired.
 
         Three answers lead to another round: the key of a busy lock, "later" if the first query has found its one lock
         busy or must not wait, and "denied" if this role lacks the permissions for `_try_all_or_none`.
         """
+        # After a COMMIT statement, some drivers still believe in their transaction, and don't begin another.
+        if answer == "outside" or _drivers.is_idle(connection):
+            raise outside_transaction("begin one first")
         if answer == "taken":
             self.goes_on = False
-        elif answer == "outside" or not answer:
-            raise outside_transaction("begin one first")
         elif answer == "standby":
             raise Invalid("this server is a standby, where the lock would exclude nobody; connect to the primary")
         elif answer == "snapshot":
@@ -121,6 +181,21 @@ class Request:
         elif answer != "denied" and self._deadline.has_passed():
             name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
             raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
+
+
+async def _in_one_request(connection: Any, statements: Sequence[Statement]) -> str:
+    """Run statements on psycopg's `AsyncConnection`, so that another task's ROLLBACK cannot come between them."""
+    async with connection.cursor(row_factory=lambda _: tuple) as cursor:
+        if _drivers.is_in_pipeline(connection):
+            async with connection.pipeline():  # its end waits for the replies
+                for sql, values in statements:
+                    await cursor.execute(sql, values, prepare=None if values else False)
+        else:
+            values = statements[0].values
+            await cursor.execute("; ".join(sql for sql, _ in statements), values, prepare=None if values else False)
+        while cursor.nextset():
+            pass
+        return str((await cursor.fetchone())[0])
 
 
 @functools.lru_cache(32)

@@ -6,27 +6,28 @@
 3. Before the commit, the holder locks the named rows, and checks that nobody else has written them. So it also checks
    the rows that the block has only read, and no newer holder can advance them until the commit.
 
-Step 3 is a query. Rejected: a second update, which runs the user's triggers again; a trigger that freezes paid invoices
-would then reject each payment. Only if somebody else has written a row, the table judges an update, which is undone.
+A `Block` has what all databases share: the leases, the store and the errors. `Steps` send the statements.
 """
 
 from __future__ import annotations
 
 import contextlib
+import inspect
 import json
 import re
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
 from typing import Any, Union
 
 from fencepost import _codes
-from fencepost._codes import has_code, is_rejection
-from fencepost._keys import Keys, proof_of_writer
+from fencepost._codes import has_code, is_rejection, is_stale_fence, is_wrong_lock
 from fencepost._leases import BaseLease, BaseLock, logger
+from fencepost._mysql_steps import MysqlSteps
 from fencepost._outcomes import commit_unknown, is_lost_reply
+from fencepost._postgres_steps import PostgresSteps
+from fencepost._steps import REPEAT, Doubt, Part, Steps
 from fencepost._tables import Database, failed_transaction
-from fencepost.errors import Error, Invalid, Lost, MissingRow, Stale
+from fencepost.errors import Error, Invalid, Lost, Stale
 from fencepost.states import LockState
 
 Leases = Union[BaseLock[Any], BaseLease, Mapping[Any, Any]]
@@ -36,30 +37,13 @@ _ADVANCE_TRIES = 5
 # The seconds from which an advance is logged. One that succeeds may have had thousands of rows.
 _SLOW_FAILURE = 0.5
 _SLOW_SUCCESS = 2.0
+_LOGGED_PARTS = 10
 # The statement can begin with comments.
 _COMMIT = re.compile(r"(?:\s|/\*[^*]*(?:\*(?!/)[^*]*)*\*/|(?:--|#)[^\n]*\n)*COMMIT\b", re.IGNORECASE)
-_REPEAT = "the transaction is rolled back; acquire the lock again and repeat the work"
 _MYSQL_ADVICE = (
     "MariaDB's idle_transaction_timeout or MySQL's wait_timeout; also lower innodb_lock_wait_timeout, since a "
     "cancelled wait keeps a connection of the server for so long"
 )
-_STALE = (_codes.STALE_FENCE, r"the fence \d+ is stale")
-_WRONG_LOCK = (_codes.WRONG_LOCK, "belongs to the lock")
-
-
-@dataclass
-class Part:
-    """A query of the user, and the lock that protects its rows."""
-
-    lock: str
-    rows: Any
-    keys: list[Keys] = field(default_factory=list)
-    transactions: list[int] = field(default_factory=list)
-    """On PostgreSQL, the ids of the block's transactions so far."""
-
-    def proof(self, database: Database) -> str:
-        """Return a condition for a row that this block has written last."""
-        return proof_of_writer(database, self.lock, self.transactions)
 
 
 class Block:
@@ -71,15 +55,33 @@ class Block:
     has_committed = False
     """Whether the block has committed by itself. From then on, no error may ask the user to repeat the work."""
 
-    def __init__(self, lease: Leases, rows: Sequence[Any], column: str, missing_ok: bool) -> None:
-        self._column = column
-        self._missing_ok = missing_ok
-        self._leases: dict[str, BaseLease] = {}
+    is_checked = False
+    """Whether the block has passed its check, so that its commit is under way or over."""
+
+    enclosing: Sequence[Block] = ()
+    """The unfinished blocks around this one that share a lease with it."""
+
+    def __init__(
+        self,
+        given: Leases,
+        lease: Leases,
+        rows: Sequence[Any],
+        column: str,
+        missing_ok: bool,
+        setup: Callable[[], object] | None,
+    ) -> None:
+        """`given` is the user's argument, and `lease` is the same or the lease of that request."""
+        self.column = column
+        self.missing_ok = missing_ok
+        self.setup = setup
+        # The entries of a re-entrant lock have one fence.
+        self.shares_lease = not isinstance(given, BaseLock) or given._share.mode == "reentrant"
         self.fences: dict[str, int] = {}
         self.parts: list[Part] = []
-        self._databases: list[Database] = []
-        self._drivers: list[object] = []
-        self._is_checked = False
+        self.drivers: list[object] = []
+        self._leases: dict[str, BaseLease] = {}
+        self._steps: dict[int, Steps] = {}
+        """The steps of each database, by the place of its first part."""
         self._failure: Exception | None = None
         rows = [some for some in rows if some is not None]
         if isinstance(lease, Mapping) and rows:
@@ -122,67 +124,56 @@ class Block:
             self._leases[lock] = lease
         self.parts += [Part(lock, some) for lock, named in by_lock.items() for some in _listed(named)]
 
+    def set_up(self) -> None:
+        """Run the user's `setup` in the present transaction."""
+        if self.setup and inspect.iscoroutine(result := self.setup()):
+            result.close()
+            raise Invalid("`setup` is async, but this block is not; the block has not run; pass a plain function")
+
     def advance(self, transaction: Callable[[], contextlib.AbstractContextManager[Sequence[Database]]]) -> None:
         """Shut older holders out. `transaction()` begins a transaction and yields a connection for each query."""
         for tries_left in reversed(range(_ADVANCE_TRIES)):
             try:
-                with transaction() as databases:
-                    return self._advance(databases)
+                # A driver may send the advance together with its commit, so the timing ends after that.
+                with contextlib.ExitStack() as timing, transaction() as databases:
+                    self._steps = dict(self._steps_for(databases))
+                    self.set_up()
+                    timing.enter_context(_logging_long_wait(self.parts, databases[0]))
+                    for steps in self._steps.values():
+                        steps.advance()
+                return
             except Exception as error:
-                if self._lacks_fences(error):
-                    raise _not_strict("a named table") from error
                 # The last writes of an older holder must not make the present one fail.
                 if not (tries_left and has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)):
                     raise
 
-    def _advance(self, databases: Sequence[Database]) -> None:
-        self._databases = list(databases)
-        # In one order for all holders, so that two of them do not deadlock.
-        for part, database in sorted(zip(self.parts, databases), key=lambda pair: pair[0].lock):
-            fence = self.fences[part.lock]
-            with _logging_long_wait(part.lock, database):
-                part.keys, exists = database.touch(part.rows, self._column, "advance", {part.lock: fence})
-            part.transactions = [database.transaction]
-            for keys in part.keys:
-                if not database.is_sqlite and any(seen != fence for seen in keys.fences):
-                    raise _not_strict(keys.table)
-            if not (self._missing_ok or exists):
-                raise MissingRow(
-                    f"a named row of the lock {part.lock!r} does not exist or is hidden, so an older holder could "
-                    "still write it; the block has not run; if row-level security may hide the row, set the tenant, "
-                    "role and `search_path` on the connection before `fenced`, not inside the block; "
-                    "use `missing_ok=True` only for a row that may really be new, since it leaves a hidden row "
-                    "unprotected, and create that row with a plain INSERT, never an upsert",
-                    lock=part.lock,
-                )
-
-    def _lacks_fences(self, error: Exception) -> bool:
-        """Return whether the fence column or MySQL's procedure does not exist."""
-        if not has_code(error, *_codes.UNKNOWN_COLUMN, _codes.MYSQL_DOES_NOT_EXIST):
-            return False
-        message = str(error.__cause__ or error).partition("\n")[0]  # further lines repeat the statement
-        return bool(re.search(rf"\b({re.escape(self._column)}|fencepost_set_fence)\b", message))
+    def _steps_for(self, databases: Sequence[Database]) -> Iterator[tuple[int, Steps]]:
+        for database in dict.fromkeys(databases):
+            parts = [part for part, used in zip(self.parts, databases) if used is database]
+            kind = PostgresSteps if database.is_postgres else MysqlSteps
+            yield databases.index(database), kind(self, parts, database)
 
     def begin(self, databases: Sequence[Database]) -> None:
         """Set the fences in the transaction of the work."""
-        self._databases = list(databases)
-        self._drivers = [database.driver for database in databases]  # an ORM forgets one that has failed
-        self._is_checked = False
-        for database in dict.fromkeys(databases):
-            database.set_fences("write", self.fences)
-            database.mark_transaction()
-        for part, database in zip(self.parts, databases):
-            part.transactions.append(database.transaction)
+        self.drivers = [database.driver for database in databases]  # an ORM forgets one that has failed
+        self.is_checked = False
+        self.set_up()
+        for place, steps in self._steps.items():
+            steps.database = databases[place]
+            steps.begin()
 
     def check(self, flush: Callable[[], object] | None = None) -> None:
         """Raise unless the transaction may commit now. `flush` sends the writes that an ORM has kept back."""
-        self._is_checked = False
+        self.is_checked = False
         if self._failure:
             raise self._failure  # the block has swallowed it
         try:
-            if flush or self._missing_ok or not all(map(self._is_intact, self.parts, self._databases)):
-                self._examine(flush)
-            self._check_leases()
+            if flush:
+                for steps in self._steps.values():
+                    steps.prepare_flush()
+                flush()
+            self._confirm([doubt for steps in self._steps.values() for doubt in steps.check()])
+            self.check_leases()
         except Exception as error:
             if isinstance(error, Error):
                 raise self.fail(error) from error.__cause__
@@ -190,7 +181,7 @@ class Block:
                 raise self.fail(failed_transaction()) from error
             self._failure = error
             raise
-        self._is_checked = True
+        self.is_checked = True
 
     def check_before(self, statement: object) -> None:
         """Check the transaction if the block is about to send a COMMIT statement."""
@@ -208,91 +199,23 @@ class Block:
         self._failure = error
         return error
 
-    def _is_intact(self, part: Part, database: Database) -> bool:
-        """Lock the rows, and return whether that query proves both the rows and the transaction to be the block's."""
-        if not (database.is_postgres and all(keys.shape.shows_writer for keys in part.keys)):
-            return False
-        for keys in part.keys:
-            rows = keys.lock(database, part.proof(database), f"pg_catalog.txid_current() = {database.marked:d}")
-            if self._count_own(part, rows) < len(keys.fences):
-                return False
-        return True
-
-    def _examine(self, flush: Callable[[], object] | None) -> None:
-        """Check the transaction and each table in turn, and ask the store about the locks whose rows leave a doubt."""
-        for database in dict.fromkeys(self._databases):
-            self.has_committed |= database.check_transaction()
-            if flush:
-                database.set_fences("write", self.fences)  # the block may have bypassed them
-        if flush:
-            flush()
-
-        changed = []  # locks whose rows somebody may have deleted or changed
-        unfenced = []  # locks whose rows may have got no fence from the advance
-        unproven = []  # locks whose rows have the right fence, but don't show who wrote it
-        for part, database in zip(self.parts, self._databases):
-            for keys in part.keys:
-                if not self._recheck(part, keys, database):
-                    changed.append(part.lock)
-                elif not keys.shape.shows_writer:
-                    unproven.append(part.lock)
-            if self._missing_ok:  # only a row can show that its table is strict
-                for keys in database.touch(part.rows, self._column, "write", self.fences)[0]:
-                    if not (database.is_sqlite or all(keys.fences)):
-                        raise _not_strict(keys.table)
-            # A newer holder of several locks may have inserted the row with the fence of another one.
-            if database.is_sqlite or self._missing_ok:
-                unfenced.append(part.lock)
-
+    def _confirm(self, doubts: Sequence[Doubt]) -> None:
+        """Ask the store about the locks whose rows leave a doubt."""
+        gone, new, hidden = ([lock for lock, reason in doubts if reason == each] for each in ("gone", "new", "hidden"))
+        # A query can lack some rows although it has found others.
+        new += [part.lock for part in self.parts if self.missing_ok]
         # If the store still has the lease, no newer holder has deleted or changed the rows.
-        if lock := self._ended(changed):
+        if lock := self._ended(gone):
             raise _changed(lock)
-        self._check_leases()
-        # For unproven rows, the right fence is enough while the store is unreachable.
-        if lock := self._ended(unfenced) or self._known_to_be_lost(unproven):
-            raise Lost(f"the store has ended the lease of {lock}; {_REPEAT}", lock=lock)
-
-    def _recheck(self, part: Part, keys: Keys, database: Database) -> bool:
-        """Lock the rows, and raise if the table rejects the fence. Return False if only the store can tell."""
-        size = len(keys.fences)
-        if database.is_sqlite:
-            keys.touch(database, keys.shape)  # it has no fences, and only a write waits for other writers
-            return len(keys.fences) == size
-        rows = keys.lock(database, part.proof(database))
-        own = self._count_own(part, rows)
-        if own >= size:
-            return keys.shape.is_lockable  # without a lock, the rows can still change before the commit
-        has_other_writer = own < len(rows)
-        if has_other_writer and not self._is_accepted(keys, database):
-            # The table has given no verdict, so compare the fences here.
-            if any((seen or 0) > self.fences[part.lock] and seen not in self.fences.values() for seen, _ in rows):
-                raise Stale(f"a named row of {keys.table} has a newer fence; {_REPEAT}", lock=part.lock)
-            return False
-        return len(rows) >= size and keys.shape.shows_writer
-
-    def _count_own(self, part: Part, rows: Sequence[Sequence[Any]]) -> int:
-        """Count the rows that have this block's fence and, where the table shows it, this block as their writer."""
-        return sum(seen == self.fences[part.lock] and (proof is None or bool(proof)) for seen, proof in rows)
-
-    def _is_accepted(self, keys: Keys, database: Database) -> bool:
-        """Let the table judge an update, and undo it. Return False if another error has come before its verdict."""
-        database.set_fences("write", self.fences)  # the block may have bypassed them
-        database.execute("SAVEPOINT fencepost_judged")
-        try:
-            keys.update(database, returning=False)
-            is_accepted = True
-        except Exception as error:
-            is_final = has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)
-            if is_final or is_rejection(error, *_STALE) or is_rejection(error, *_WRONG_LOCK):
-                raise
-            is_accepted = False
-        database.execute("ROLLBACK TO SAVEPOINT fencepost_judged")
-        return is_accepted
+        self.check_leases()
+        # For a hidden writer, the right fence is enough while the store is unreachable.
+        if lock := self._ended(new) or self._known_to_be_lost(hidden):
+            raise Lost(f"the store has ended the lease of {lock}; {REPEAT}", lock=lock)
 
     @contextlib.contextmanager
     def explaining(self, is_row_gone: Callable[[Exception], bool] = lambda _: False) -> Iterator[None]:
         """Turn the database's rejections into our errors. `is_row_gone` recognizes an ORM's error for a deleted row."""
-        self._check_leases()
+        self.check_leases()
         try:
             yield
         except Error as error:
@@ -301,18 +224,18 @@ class Block:
             raise
         except Exception as error:
             # After the check, the error can be that of a hook that runs after the commit.
-            if not self._is_checked and (explained := self._explain(error, is_row_gone(error))):
+            if not self.is_checked and (explained := self._explain(error, is_row_gone(error))):
                 raise self.fail(explained) from error
-            if self._is_checked and is_lost_reply(error, self._drivers):
+            if self.is_checked and is_lost_reply(error, self.drivers):
                 raise commit_unknown(next(iter(self.fences))) from error
             raise
         for lease in self.leases:
             lease._has_fenced_commit = True
 
     def _explain(self, error: Exception, is_row_gone: bool) -> Error | None:
-        if is_rejection(error, *_STALE):
+        if is_stale_fence(error):
             return self._stale(error)
-        if is_rejection(error, *_WRONG_LOCK):
+        if is_wrong_lock(error):
             return Invalid(
                 f"{_first_line(error, 'this row')}; the transaction is rolled back; "
                 "hold that lock too, and name the row under it"
@@ -331,9 +254,10 @@ class Block:
                 "a named row is gone, and the server cannot tell whether the block has removed it; the transaction is "
                 "rolled back; remove that commit: `fenced` commits at the end of the block"
             )
-        return None
+        return next(filter(None, (steps.explain(error) for steps in self._steps.values())), None)
 
-    def _check_leases(self) -> None:
+    def check_leases(self) -> None:
+        """Raise `Lost` if a lease has ended."""
         for lease in self._leases.values():
             lease.check()
 
@@ -343,7 +267,7 @@ class Block:
             lease = self._leases[lock]
             if lease._loss():
                 return lock
-            states = map(LockState._of, json.loads(self._databases[0].wait(lease._client.inspect(lock))))
+            states = map(LockState._of, json.loads(self._steps[0].database.wait(lease._client.inspect(lock))))
             if self.fences[lock] not in (holder.fence for state in states for holder in state.holders):
                 return lock
         return None
@@ -357,7 +281,7 @@ class Block:
     def _stale(self, error: Exception) -> Stale:
         rejection = _first_line(error, "the fence")
         if lock := self._known_to_be_lost(list(self.fences)):
-            return Stale(f"the lease of {lock} has ended, and {rejection}; {_REPEAT}", lock=lock)
+            return Stale(f"the lease of {lock} has ended, and {rejection}; {REPEAT}", lock=lock)
         return Stale(
             f"{rejection}; the transaction is rolled back; if the lock has not passed on, "
             "the row has the fence of another lock or store: reset it as docs/reference/strict-tables.md says",
@@ -366,7 +290,7 @@ class Block:
 
 
 @contextlib.contextmanager
-def _logging_long_wait(lock: str, database: Database) -> Iterator[None]:
+def _logging_long_wait(parts: Sequence[Part], database: Database) -> Iterator[None]:
     """Name the usual cause of a slow advance, also if a timeout or a cancellation ends it."""
     began = time.monotonic()
     slow = _SLOW_FAILURE
@@ -377,10 +301,10 @@ def _logging_long_wait(lock: str, database: Database) -> Iterator[None]:
         waited = time.monotonic() - began
         if waited >= slow and not database.is_sqlite:
             logger.warning(
-                "`fenced` has waited %.1f s for the rows of %r; the transaction of a paused holder may have locked "
+                "`fenced` has waited %.1f s for the rows of %s; the transaction of a paused holder may have locked "
                 "them; to let the server end such transactions, set %s",
                 waited,
-                lock,
+                ", ".join(dict.fromkeys(repr(part.lock) for part in parts[:_LOGGED_PARTS])),
                 _MYSQL_ADVICE if database.is_mysql else "idle_in_transaction_session_timeout",
             )
 
@@ -397,11 +321,4 @@ def _first_line(error: Exception, start: str) -> str:
 
 
 def _changed(lock: str) -> Stale:
-    return Stale(f"the lease of {lock} has ended, and a row was deleted or changed meanwhile; {_REPEAT}", lock=lock)
-
-
-def _not_strict(table: str) -> Invalid:
-    return Invalid(
-        f"{table} would accept a late write, so nothing is written; use `fencepost fence-table --strict`, "
-        "a migration that fences it, or with SQLAlchemy's `create_all`, `fence_on_create`"
-    )
+    return Stale(f"the lease of {lock} has ended, and a row was deleted or changed meanwhile; {REPEAT}", lock=lock)

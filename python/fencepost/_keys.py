@@ -1,112 +1,98 @@
-"""The named rows of a `fenced` block, and how a query shows that nobody else has written them.
+"""The named rows of a `fenced` block on MySQL and SQLite.
 
 The block first updates the rows (`touch`), so that the table's trigger gives them its fence. Before the commit, it
-locks them and reads each fence again, along with a *proof*: an SQL condition that holds if the block wrote last.
+locks them and reads each fence again, along with a *proof*: an SQL condition that holds if the block's lock wrote last.
 """
 
 from __future__ import annotations
 
 import abc
-from collections.abc import Sequence
-from typing import TYPE_CHECKING, Any, NamedTuple
+from collections.abc import Mapping, Sequence
+from typing import Any
 
-from fencepost._codes import MYSQL_DENIED, UNKNOWN_COLUMN, has_code
+from fencepost._codes import MYSQL_DENIED, MYSQL_UNKNOWN_COLUMN, has_code
+from fencepost._tables import Database, Mode, batches
 
-if TYPE_CHECKING:
-    from fencepost._tables import Database
-
-
-class Shape(NamedTuple):
-    """What this user can do with a table or view."""
-
-    shows_writer: bool
-    """Whether a query can read who has written a row last. Views and column grants hide that."""
-    updates_each_row: bool = False
-    """Whether RETURNING shows all matching rows. A trigger or rule of the user can skip some."""
-    is_lockable: bool = True
-    """False for a view that only its triggers make updatable."""
-    key: Sequence[str] = ()
-    """The columns of the primary key, if the user can read them."""
-    recheck: str | None = None
-    """The name of the function for a `CommitGuard`, if the schema has it."""
+LOCKING = "LOCK IN SHARE MODE"
+"""The clause that blocks updates. MySQL's FOR UPDATE can need more permissions than a column grant."""
 
 
 class Keys(abc.ABC):
     """Rows of one table, by their primary keys. A condition would miss a row that a newer holder has changed."""
 
-    shape = Shape(shows_writer=False)
     fences: Sequence[int | None] = ()
     """The fence of each row after `touch`."""
 
-    def __init__(self, table: str, target: str) -> None:
+    def __init__(self, table: str, *, shows_writer: bool) -> None:
         self.table = table
-        self.target = target
-        """The quoted name of the table, for a statement with parameters."""
+        self.shows_writer = shows_writer
+        """Whether a query can read who has written a row last. Views and column grants hide that."""
 
     @abc.abstractmethod
-    def update(self, database: Any, *, returning: bool) -> Sequence[Sequence[Any]]:
-        """Set the fence of each row to itself, so that the trigger checks and replaces it. It can return the fences."""
+    def update(self, database: Any) -> None:
+        """Set the fence of each row to itself, so that the trigger checks and replaces it."""
 
     @abc.abstractmethod
-    def select(self, database: Any, proof: str, condition: str, *, locking: bool) -> Sequence[Sequence[Any]]:
-        """Return the fence and the expression `proof` for each row that also meets the condition."""
+    def select(self, database: Any, proof: str = "NULL") -> Sequence[Sequence[Any]]:
+        """Return the fence and the expression `proof` for each row. On MySQL, lock them, which ignores the snapshot."""
 
-    def touch(self, database: Database, shape: Shape) -> None:
+    def touch(self, database: Database) -> None:
         """Update the rows, and note their fences."""
-        self.shape = shape
-        rows = self.update(database, returning=shape.updates_each_row)
-        if not shape.updates_each_row:
-            # Without a lock, MySQL could read the rows from an older snapshot.
-            rows = self.select(database, "NULL", "1 = 1", locking=database.is_mysql)
-        self.fences = [row[0] for row in rows]
+        self.update(database)
+        self.fences = [seen for seen, _ in self.select(database)]
 
-    def lock(self, database: Database, proof: str, condition: str = "1 = 1") -> Sequence[Sequence[Any]]:
-        """Keep others from changing the rows. Return each one's fence and `proof`, or None if that is hidden."""
-        if self.shape.shows_writer:
+    def lock(self, database: Database, lock: str) -> Sequence[Sequence[Any]]:
+        """Return each row's fence, and whether it is of this lock, or None if that is hidden."""
+        if self.shows_writer:
             try:
-                return self.select(database, proof, condition, locking=True)
+                return self.select(database, f"fencepost_lock <=> X'{lock.encode().hex()}'")
             except Exception as error:
-                # Only MySQL goes on after an error. There, older fenced tables lack the column, too.
-                if not (database.is_mysql and has_code(error, *UNKNOWN_COLUMN, *MYSQL_DENIED)):
+                # Older fenced tables lack the column, too.
+                if not has_code(error, MYSQL_UNKNOWN_COLUMN, *MYSQL_DENIED):
                     raise
-                self.shape = self.shape._replace(shows_writer=False)
-        return self.select(database, "NULL", condition, locking=self.shape.is_lockable)
+                self.shows_writer = False
+        return self.select(database)
 
 
 class TextKeys(Keys):
-    """Rows for a driver whose parameters are `%s`."""
+    """Rows for a driver whose parameters are `%s`. `fence` is the quoted column."""
 
-    def __init__(self, table: str, target: str, fence: str, where: str, values: Sequence[object]) -> None:
-        super().__init__(table, target)
+    def __init__(self, database: Database, table: str, fence: str, where: str, values: Sequence[object]) -> None:
+        super().__init__(table, shows_writer=database.is_mysql)
+        self.target = ".".join(map(database.quoted, table.split(".", 1)))
         self.fence = fence
         self.where = where
         self.values = values
-        self.update_statement = f"UPDATE {target} SET {fence} = {fence} WHERE {where}"
 
-    def update(self, database: Database, *, returning: bool) -> Sequence[Sequence[Any]]:
+    def update(self, database: Database) -> None:
         """See `Keys`."""
-        clause = f" RETURNING {self.fence}" if returning else ""
-        return database.execute(self.update_statement + clause, self.values)
+        database.execute(f"UPDATE {self.target} SET {self.fence} = {self.fence} WHERE {self.where}", self.values)
 
-    def select(self, database: Database, proof: str, condition: str, *, locking: bool) -> Sequence[Sequence[Any]]:
+    def select(self, database: Database, proof: str = "NULL") -> Sequence[Sequence[Any]]:
         """See `Keys`."""
-        columns = f"{self.fence} AS seen, {proof} AS proof"
-        clause = locking_clause(database) if locking else ""
-        query = f"SELECT {columns} FROM {self.target} WHERE ({self.where}) AND {condition} {clause}"
-        return database.execute(query, self.values)
+        query = f"SELECT {self.fence} AS seen, {proof} AS proof FROM {self.target} WHERE {self.where}"
+        return database.execute(f"{query} {LOCKING}" if database.is_mysql else query, self.values)
 
 
-def locking_clause(database: Database) -> str:
-    """Return the clause that blocks updates. MySQL's FOR UPDATE can need more permissions than a column grant."""
-    return "FOR NO KEY UPDATE" if database.is_postgres else "LOCK IN SHARE MODE" if database.is_mysql else ""
+def by_keys(database: Database, table: str, key: Sequence[str], keys: Sequence[Any], column: str) -> list[Keys]:
+    """Return the rows that have these values in the columns `key`."""
+    names = [database.quoted(name) for name in key]
+    fence = names[0] if database.is_sqlite else database.quoted(column)
+
+    def of(batch: Sequence[Sequence[object]]) -> Keys:
+        if len(names) == 1:
+            where = f"{names[0]} IN ({', '.join(['%s'] * len(batch))})"
+        else:
+            where = " OR ".join([" AND ".join(f"{name} = %s" for name in names)] * len(batch))
+        return TextKeys(database, table, fence, where, [value for row in batch for value in row])
+
+    return [of(batch) for batch in batches(keys)]
 
 
-def proof_of_writer(database: Database, lock: str, transactions: Sequence[int]) -> str:
-    """Return a condition for a row that this holder has written last. Two locks can have the same fence."""
-    if database.is_mysql:
-        return f"fencepost_lock <=> X'{lock.encode().hex()}'"
-    ended = ", ".join(f"'{transaction % 2**32:d}'" for transaction in transactions)
-    # `xmin` is the writer's 32-bit id, and the subtraction widens it for `txid_status`. A query sees no uncommitted
-    # rows of others, so a writer in progress is this transaction or one of its savepoints, which have their own ids.
-    status = "pg_catalog.txid_status(pg_catalog.txid_current() - pg_catalog.age(xmin))"
-    return f"(CAST(xmin AS text) IN ({ended}) OR {status} = 'in progress') IS TRUE"
+def touch_all(database: Database, found: list[Keys], mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+    """Do the work of `Database.touch` for rows whose keys an ORM has read."""
+    if found:
+        database.set_fences(mode, fences)
+    for keys in found:
+        keys.touch(database)
+    return found, any(keys.fences for keys in found)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import sqlalchemy as sa
@@ -11,7 +11,8 @@ from sqlalchemy.orm.util import AliasedInsp
 
 from fencepost import _native
 from fencepost._calls import run, run_async
-from fencepost._keys import Keys
+from fencepost._keys import Keys, touch_all
+from fencepost._postgres_steps import Found, entries_of
 from fencepost._tables import Database, Mode, batches, note_error, related_rows
 from fencepost.errors import Invalid
 
@@ -35,9 +36,22 @@ class Connected(Database):
 
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
+        if values and self.connection.dialect.paramstyle == "numeric_dollar":
+            sql %= tuple(f"${number}" for number, _ in enumerate(values, 1))
         options = {"no_parameters": values is None}  # a driver would otherwise take each `%` for a parameter
         with self.connection.exec_driver_sql(sql, None if values is None else tuple(values), options) as result:
             return result.all() if result.returns_rows else ()
+
+    def entries(self, rows: Any) -> Iterable[dict[str, Any]]:
+        """Return the rows in the tables of the query and of its subclasses."""
+        _refuse_eager_options(self.connection, rows)
+        schemas = self.connection.get_execution_options().get("schema_translate_map") or {}
+        tables = []
+        for table, keys in _keys(self.connection, rows, with_texts=True):
+            key = [part.name for part in table.primary_key]
+            texts = [row[len(key) :] for row in keys if row[-1] is not None]  # an outer join can find no row
+            tables.append(Found(schemas.get(table.schema, table.schema), table.name, key, texts))
+        return entries_of(tables)
 
     def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
         """Update the rows in the tables of the query and of its subclasses."""
@@ -45,10 +59,10 @@ class Connected(Database):
             _refuse_eager_options(self.connection, rows)
         found: list[Keys] = [
             _TypedKeys(self, table, column, batch)
-            for table, keys in _keys(self.connection, rows)
+            for table, keys in _keys(self.connection, rows, with_texts=False)
             for batch in batches(keys)
         ]
-        return self.touch_keys(found, mode, fences)
+        return touch_all(self, found, mode, fences)
 
     def wait(self, call: _native.Call) -> Any:
         """Wait for a call to the store, without blocking the event loop of an asyncio driver."""
@@ -59,9 +73,7 @@ class _TypedKeys(Keys):
     """Rows whose keys pass through the types of their columns."""
 
     def __init__(self, database: Connected, table: sa.Table, column: str, keys: Sequence[Any]) -> None:
-        schemas = database.connection.get_execution_options().get("schema_translate_map") or {}
-        schema = schemas.get(table.schema, table.schema)
-        super().__init__(table.name, ".".join(database.quoted(name) for name in (schema, table.name) if name))
+        super().__init__(table.name, shows_writer=database.is_mysql)
         # A table of our own: the model need not have the column, and its `onupdate` values must not change.
         key = [sa.Column(part.name, part.type) for part in table.primary_key]
         fence = sa.Column(column, sa.BigInteger)
@@ -69,17 +81,12 @@ class _TypedKeys(Keys):
         self._fence = key[0] if database.is_sqlite else fence
         self._where = matching(key, keys)
 
-    def update(self, database: Connected, *, returning: bool) -> Sequence[Sequence[Any]]:
-        update = self._table.update().where(self._where).values({self._fence: self._fence})
-        result = database.connection.execute(update.returning(self._fence) if returning else update)
-        return result.all() if returning else ()
+    def update(self, database: Connected) -> None:
+        database.connection.execute(self._table.update().where(self._where).values({self._fence: self._fence}))
 
-    def select(self, database: Connected, proof: str, condition: str, *, locking: bool) -> Sequence[Sequence[Any]]:
-        query: Any = sa.select(self._fence, sa.literal_column(proof).label("proof"))
-        query = query.where(self._where, sa.text(condition))
-        if locking:  # as `locking_clause` does
-            query = query.with_for_update(read=database.is_mysql, key_share=database.is_postgres)
-        return database.connection.execute(query).all()
+    def select(self, database: Connected, proof: str = "NULL") -> Sequence[Sequence[Any]]:
+        query: Any = sa.select(self._fence, sa.literal_column(proof).label("proof")).where(self._where)
+        return database.connection.execute(query.with_for_update(read=True)).all()  # SQLite leaves the clause out
 
 
 @sa.event.listens_for(sa.Engine, "handle_error")
@@ -150,19 +157,23 @@ def _tables(rows: Any) -> list[sa.Table]:
     return sources
 
 
-def _keys(connection: sa.Connection, rows: Any) -> Iterator[tuple[Any, Sequence[Any]]]:
-    """Yield each table that has a part of these rows, with primary keys in that table."""
+def _keys(connection: sa.Connection, rows: Any, *, with_texts: bool) -> Iterator[tuple[Any, Sequence[Any]]]:
+    """Yield each table that has a part of these rows, with primary keys in that table. Their texts can follow them."""
+
+    def columns(table: Any) -> list[Any]:
+        return [*table.primary_key, *(sa.cast(part, sa.Text).label(None) for part in table.primary_key if with_texts)]
+
     tables = _tables(rows)
     classes = [each for mapper in _mappers(rows) for each in mapper.self_and_descendants]
     # With joined inheritance, a subclass keeps a part of each row in a table that the query does not read.
     subclasses = [each for each in classes if not (each.single or each.concrete or each.local_table in tables)]
     for table in tables:
-        keys = connection.execute(rows.with_only_columns(*table.primary_key, maintain_column_froms=True)).all()
+        keys = connection.execute(rows.with_only_columns(*columns(table), maintain_column_froms=True)).all()
         yield table, keys
         for subclass in (each for each in subclasses if each.base_mapper.local_table is table):
-            joined = sa.select(*subclass.local_table.primary_key).select_from(subclass.persist_selectable)
+            joined = sa.select(*columns(subclass.local_table)).select_from(subclass.persist_selectable)
             for batch in batches(keys):
-                chosen = matching(list(table.primary_key), batch)
+                chosen = matching(list(table.primary_key), [row[: len(table.primary_key)] for row in batch])
                 yield subclass.local_table, connection.execute(joined.where(chosen)).all()
 
 

@@ -3,16 +3,18 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, Literal, Union
 
 from fencepost import _native
-from fencepost._advisory import Request, outside_transaction
+from fencepost._advisory import Request
 from fencepost._blocks import Block, Leases
-from fencepost._commit_guard import CommitGuard
-from fencepost._connections import Connected, Rows, dialect_of, has_begun, is_async, send
+from fencepost._connections import Connected, Rows
+from fencepost._drivers import dialect_of, is_async
 from fencepost._options import Span
 from fencepost._outcomes import holding
+from fencepost._overlaps import taking_turn
 from fencepost._tables import is_mysql, note_error, open_transaction
 from fencepost.errors import Invalid, Unsupported
 
@@ -33,10 +35,7 @@ def transaction_lock(
     """
     if is_async(connection):
         raise Invalid("this connection is for asyncio; write `await transaction_lock_async(…)`")
-    request = Request(dialect_of(connection), names, wait, namespace)
-    if connection.autocommit and not has_begun(connection):
-        raise outside_transaction("turn autocommit off, or begin one first, as in `with connection.transaction():`")
-    request.acquire(lambda statements, values: send(connection, statements, values))
+    Request(dialect_of(connection), names, wait, namespace).acquire(connection)
 
 
 async def transaction_lock_async(
@@ -48,23 +47,7 @@ async def transaction_lock_async(
     """
     if not is_async(connection):
         raise Unsupported(f"a {type(connection).__name__} is no asyncio connection of asyncpg or psycopg")
-    is_asyncpg = hasattr(connection, "fetchval")
-    request = Request("postgresql", names, wait, namespace, "${}" if is_asyncpg else "%s")
-    if not (connection.is_in_transaction() if is_asyncpg else not connection.autocommit or has_begun(connection)):
-        raise outside_transaction("begin one first, as in `async with connection.transaction():`")
-    while request.goes_on:
-        (*earlier, last), values = request.statements()
-        is_in_pipeline = not is_asyncpg and connection.pgconn.pipeline_status  # it takes statements one by one
-        if earlier and not is_in_pipeline:
-            earlier = ["; ".join(earlier)]
-        for statement in earlier:
-            await (connection.execute(statement) if is_asyncpg else connection.execute(statement, prepare=False))
-        if is_asyncpg:
-            request.note(await connection.fetchval(last, *values or ()))
-            continue
-        async with connection.cursor(row_factory=lambda _: tuple) as cursor:
-            await cursor.execute(last, values)
-            request.note((await cursor.fetchone())[0])
+    await Request("postgresql", names, wait, namespace).acquire_async(connection)
 
 
 @contextlib.contextmanager
@@ -75,6 +58,7 @@ def fenced(
     *more: Rows,
     column: str = "fence",
     missing_ok: bool = False,
+    setup: Callable[[Any], object] | None = None,
 ) -> Iterator[Any]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with, and yield a cursor.
 
@@ -90,12 +74,23 @@ def fenced(
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
+
+    `setup` runs first in each of the block's transactions, and gets a cursor. Use it for `SET LOCAL` of a tenant, a
+    role or `search_path`, without which row-level security makes a row count as missing.
     """
     database = Connected(connection)
     if database.in_transaction():
         raise open_transaction()
-    with holding(lease) as held, _run(connection, database, Block(held, (rows, *more), column, missing_ok)) as cursor:
-        yield cursor
+
+    def set_up(setup: Callable[[Any], object]) -> object:
+        database.send_deferred()
+        with connection.cursor() as cursor:
+            return setup(cursor)
+
+    with holding(lease) as held:
+        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
+        with taking_turn(block), _run(connection, database, block) as cursor:
+            yield cursor
 
 
 def install_statements(
@@ -123,24 +118,21 @@ def removal_statements(dialect: str, table: str, *, column: str = "fence") -> li
 @contextlib.contextmanager
 def _run(connection: Any, database: Connected, block: Block) -> Iterator[Any]:
     databases = [database] * len(block.rows)
-    guard = CommitGuard(database, block)
 
     @contextlib.contextmanager
     def advancing() -> Iterator[list[Connected]]:
         with database.rolling_back():
-            database.begin()
+            database.begin("READ COMMITTED")  # a snapshot could fail the advance of a row that has just changed
             yield databases
             database.commit_before_next()
             begin()
 
     def begin() -> None:
         database.begin()
-        guard.open()
         block.begin(databases)
 
     def check() -> None:
         database.begin()  # the block may have ended the transaction by a statement
-        guard.close()
         block.check()
 
     def rollback() -> None:
@@ -172,7 +164,7 @@ def _run(connection: Any, database: Connected, block: Block) -> Iterator[Any]:
                 check()
             except Exception:
                 with contextlib.suppress(connection.Error):
-                    block.has_committed |= database.has_committed_marked()
+                    block.has_committed |= database.has_committed_work()
                 raise
         database.end("COMMIT")
 

@@ -3,18 +3,23 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+import functools
+import inspect
+import sys
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Literal, Union
 
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, class_mapper, scoped_session
 from sqlalchemy.orm.exc import ObjectDeletedError, StaleDataError
+from sqlalchemy.util import await_only
 
-from fencepost._advisory import Request, outside_transaction
+from fencepost._advisory import Request, Statement, Style, outside_transaction
 from fencepost._blocks import Block, Leases
 from fencepost._leases import logger
 from fencepost._options import Span
 from fencepost._outcomes import holding, holding_async, without_cancellation
+from fencepost._overlaps import taking_turn, taking_turn_async
 from fencepost._sqlalchemy_blocking import check_locking_queries
 from fencepost._sqlalchemy_filters import warn_of_filters
 from fencepost._sqlalchemy_objects import loaded_attributes
@@ -22,6 +27,7 @@ from fencepost._sqlalchemy_provisional import reload
 from fencepost._sqlalchemy_rows import Connected, connect, refuse_eager_models
 from fencepost._tables import failed_transaction, open_transaction
 from fencepost._transactions import has_changes, is_autocommit, watch_sqlalchemy
+from fencepost._turns import Turn
 from fencepost.errors import Invalid
 from fencepost.sql import install_statements, removal_statements
 
@@ -74,31 +80,22 @@ def transaction_lock(
     COMMITTED.
     """
     session = _blocking(session, "await transaction_lock_async(…)")
-    connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
-    request = Request(connection.dialect.name, names, wait, namespace, ":key_{}")
-    if request.goes_on and is_autocommit(connection):
-        raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
-
-    def send(statements: Sequence[str], values: Sequence[object] | None) -> Sequence[Sequence[Any]]:
-        first, *rest = statements if values else ("; ".join(statements[:-1]), statements[-1])
-        named = {f"key_{number}": value for number, value in enumerate(values or (), 1)}
-        result = connection.execute(sa.text(first), named) if named else connection.exec_driver_sql(first)
-        for statement in rest:
-            result.close()
-            result = connection.exec_driver_sql(statement)
-        return result.all()
-
-    request.sends_scripts = _accepts_scripts(connection)
-    request.acquire(send)
-    if isinstance(session, Session):
-        session.flush()
-        warn_of_filters(session)
-        loaded = loaded_attributes(session) if connection.dialect.is_async else []
-        session.expire_all()  # they were read before the lock, and `get` would return them without a query
-        if connection.dialect.is_async:
-            reload(session, loaded)
-        else:
-            check_locking_queries(session)
+    # The turn also covers the flush and the reload, since a call that failed there would keep its lock.
+    with Turn(id(session)) as turn:
+        _wait_for(turn)
+        if turn.was_queued and not session.in_transaction():
+            raise outside_transaction("wait for this call before you commit or roll back")
+        connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
+        _acquire(connection, Request(connection.dialect.name, names, wait, namespace))
+        if isinstance(session, Session):
+            session.flush()
+            warn_of_filters(session)
+            loaded = loaded_attributes(session) if connection.dialect.is_async else []
+            session.expire_all()  # they were read before the lock, and `get` would return them without a query
+            if connection.dialect.is_async:
+                reload(session, loaded)
+            else:
+                check_locking_queries(session)
 
 
 async def transaction_lock_async(
@@ -121,6 +118,7 @@ def fenced(
     *more: sa.SelectBase,
     column: str = "fence",
     missing_ok: bool = False,
+    setup: Callable[[Any], object] | None = None,
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
@@ -136,12 +134,16 @@ def fenced(
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
-    A row that row-level security hides counts as missing, so choose the tenant on the connection, before the block.
+
+    `setup` runs first in each of the block's transactions, and gets the session or connection. Use it for `SET LOCAL`
+    of a tenant, a role or `search_path`, without which row-level security makes a row count as missing.
     """
     session = _blocking(session, "async with fenced_async(…)")
     _refuse_open_transaction(session)
-    with holding(lease) as held, _run(session, Block(held, (rows, *more), column, missing_ok)):
-        yield
+    with holding(lease) as held:
+        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(setup, session))
+        with taking_turn(block), _run(session, block):
+            yield
 
 
 @contextlib.asynccontextmanager
@@ -152,14 +154,22 @@ async def fenced_async(
     *more: sa.SelectBase,
     column: str = "fence",
     missing_ok: bool = False,
+    setup: Callable[[Any], Awaitable[object]] | None = None,
 ) -> AsyncIterator[None]:
-    """The same as `fenced`, for asyncio. The objects that the session has loaded before are loaded anew."""
+    """The same as `fenced`, for asyncio. It awaits `setup`, and loads the session's earlier objects anew."""
     unscoped = _unscoped(session)
     _refuse_open_transaction(unscoped)
+
+    def set_up(setup: Callable[[Any], object]) -> None:
+        result = setup(unscoped)
+        if not inspect.isawaitable(result):
+            raise Invalid("`setup` has awaited no statement; the block has not run; define it with `async def`")
+        await_only(result)
+
     async with holding_async(lease) as held:
-        block = Block(held, (rows, *more), column, missing_ok)
+        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
         with contextlib.ExitStack() as during_commit:
-            async with _entered(unscoped, lambda inner: _run(inner, block, reloading=True)):
+            async with taking_turn_async(block), _entered(unscoped, lambda inner: _run(inner, block, reloading=True)):
                 yield
                 during_commit.enter_context(without_cancellation(block.leases))
 
@@ -279,10 +289,33 @@ def _unscoped(session: Any) -> Any:
     return session() if callable(session) and hasattr(type(session), "remove") else session
 
 
-def _accepts_scripts(connection: sa.Connection) -> bool:
-    """Return whether the driver takes several statements in one text. It cannot if it prepares each text."""
-    threshold = getattr(connection.connection.driver_connection, "prepare_threshold", None)
-    return connection.dialect.driver in ("psycopg", "psycopg2") and threshold != 0
+def _acquire(connection: sa.Connection, request: Request) -> None:
+    if request.goes_on and is_autocommit(connection):
+        raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
+    driver = connection.connection.driver_connection
+    # A driver that prepares each text cannot take several statements in one.
+    takes_scripts = connection.dialect.driver.startswith("psycopg") and getattr(driver, "prepare_threshold", None) != 0
+
+    def execute(sql: str, values: Sequence[object] | None) -> sa.CursorResult[Any]:
+        named = {f"key_{number}": value for number, value in enumerate(values or (), 1)}
+        return connection.execute(sa.text(sql), named) if named else connection.exec_driver_sql(sql)
+
+    def send(statements: Sequence[Statement]) -> str:
+        *earlier, last = statements
+        if earlier and takes_scripts:  # but SQLAlchemy would return the result of the first
+            earlier = [Statement("; ".join(sql for sql, _ in earlier))]
+        for statement in earlier:
+            execute(*statement).close()
+        return str(execute(*last).scalar())
+
+    request.acquire_through(driver, send, _wait_for, Style(":key_{}", takes_scripts))
+
+
+def _wait_for(turn: Turn) -> None:
+    """Wait without blocking the event loop, if this code runs below `run_sync`."""
+    if turn.was_queued:
+        current = getattr(sys.modules.get("greenlet"), "getcurrent", object)()
+        await_only(turn.wait_async()) if hasattr(current, "__sqlalchemy_greenlet_provider__") else turn.wait()
 
 
 def _flush(session: Session | sa.Connection) -> None:
@@ -304,11 +337,12 @@ def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = Fa
     loaded = loaded_attributes(session) if reloading and isinstance(session, Session) else []
     with block.explaining(lambda error: isinstance(error, (StaleDataError, ObjectDeletedError))):
         block.advance(lambda: _transaction(session, block))
-        if isinstance(session, Session):
-            session.expire_all()  # also with `expire_on_commit=False`: they were read before the fence
         with _transaction(session, block) as databases:
             transaction = session.get_transaction()
             block.begin(databases)
+            if isinstance(session, Session):
+                session.flush()  # what `setup` may have changed
+                session.expire_all()  # also with `expire_on_commit=False`: they were read before the fence
             if reloading and isinstance(session, Session):
                 reload(session, loaded)
             elif isinstance(session, Session) and not any(each.connection.dialect.is_async for each in databases):
@@ -326,6 +360,8 @@ def _transaction(session: Session | sa.Connection, block: Block) -> Iterator[lis
     with contextlib.ExitStack() as afterwards, session.begin():
         databases = connect(session, block.rows)
         for database in dict.fromkeys(databases):
+            if database.is_postgres and is_autocommit(database.connection):
+                raise Invalid("`fenced` needs transactions; use a connection without the isolation level AUTOCOMMIT")
             # A test's session can be bound to a connection, whose own transaction goes on.
             afterwards.enter_context(database.restoring(database.connection.in_transaction))
         yield databases

@@ -317,15 +317,34 @@ def test_a_fence_without_a_lock_is_not_blamed_on_another_client(shop: Shop, fenc
         shop.with_dbapi(locks=fencepost_store.locks, price=lambda: 1)
 
 
-@pytest.mark.parametrize("store", ["postgres", "mysql"])
-def test_a_table_of_0_1_2_takes_one_lock_until_its_upgrade(
-    servers: Servers, fencepost_store: MemoryStore, store: str
+@pytest.mark.parametrize(("release", "table"), [("0_1_2", "accounts"), ("0_2_0", "orders")])
+def test_an_older_table_of_postgres_is_refused_until_its_refresh(
+    servers: Servers, fencepost_store: MemoryStore, release: str, table: str
 ) -> None:
-    with Shop(servers[store].url).connect(autocommit=True) as connection:
+    with Shop(servers["postgres"].url).connect(autocommit=True) as connection:
+        connection.execute(f"CREATE DATABASE released_{release}")
+    shop = Shop(servers["postgres"].url.rpartition("/")[0] + f"/released_{release}")
+    script = (Path(__file__).parents[2] / f"crates/stores/postgres/tests/store/strict_{release}.sql").read_text()
+    shop.execute(f"CREATE TABLE {table} (id INT PRIMARY KEY)", f"INSERT INTO {table} VALUES (1)", script)
+    lock, rows = fencepost_store.locks.lock("a"), sql.Rows(table, id=1)
+    with shop.connect() as connection:
+        refusal = f"fence-table --strict {table}`, or add a migration with `FenceTable`"
+        with pytest.raises(fencepost.Invalid, match=refusal), sql.fenced(connection, lock, rows):
+            pytest.fail("the work has run")
+        shop.execute(*sql.install_statements("postgresql", table))
+        with sql.fenced(connection, lock, rows) as cursor:
+            cursor.execute(f"DELETE FROM {table}")
+    assert not column(shop, f"SELECT id FROM {table}")
+
+
+def test_a_mysql_table_of_0_1_2_takes_one_lock_until_its_upgrade(
+    servers: Servers, fencepost_store: MemoryStore
+) -> None:
+    with Shop(servers["mysql"].url).connect(autocommit=True) as connection:
         connection.cursor().execute("CREATE DATABASE released")
-    shop = Shop(servers[store].url.rpartition("/")[0] + "/released")
-    script = (Path(__file__).parents[2] / f"crates/stores/{store}/tests/store/strict_0_1_2.sql").read_text()
-    released = [part for part in script.split("//")[shop.is_mysql :] if part.strip() not in ("", "DELIMITER ;")]
+    shop = Shop(servers["mysql"].url.rpartition("/")[0] + "/released")
+    script = (Path(__file__).parents[2] / "crates/stores/mysql/tests/store/strict_0_1_2.sql").read_text()
+    released = [part for part in script.split("//")[1:] if part.strip() not in ("", "DELIMITER ;")]
     shop.execute("CREATE TABLE accounts (id INT PRIMARY KEY)", "INSERT INTO accounts VALUES (1), (2)", *released)
     rows = {"a": sql.Rows("accounts", id=1), "b": sql.Rows("accounts", id=2)}
     with shop.connect() as connection:

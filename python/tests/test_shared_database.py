@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from operator import methodcaller
+
 import psycopg
 import pytest
 from alembic.autogenerate import compare_metadata
@@ -52,12 +54,12 @@ def test_a_row_that_a_policy_hides_is_explained(servers: Servers, fencepost_stor
         try:
             with fencepost_store.locks.lock("notes/1") as lease:
                 with (
-                    pytest.raises(fencepost.MissingRow, match=r"row-level security .* before `fenced`"),
+                    pytest.raises(fencepost.MissingRow, match=r"row-level security .* in `setup`"),
                     sql.fenced(connection, lease, sql.Rows("notes", id=1)),
                 ):
                     pass
-                connection.execute("SET app.tenant = 'a'")
-                with sql.fenced(connection, lease, sql.Rows("notes", id=1)) as cursor:
+                as_tenant = methodcaller("execute", "SET LOCAL app.tenant = 'a'")
+                with sql.fenced(connection, lease, sql.Rows("notes", id=1), setup=as_tenant) as cursor:
                     assert cursor.execute("UPDATE notes SET tenant = tenant").rowcount == 1
         finally:
             connection.execute("RESET ROLE")

@@ -8,6 +8,7 @@ import threading
 import uuid
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from datetime import datetime, timedelta, timezone
 from typing import Any
 
 import django
@@ -134,6 +135,49 @@ def test_rows_with_a_composite_key_are_advanced(shop: Shop, fencepost_store: Mem
             assert seen.all() == [first.fence, second.fence, third.fence]
     shop.execute(*sql.removal_statements(shop.engine.name, items.name, column="seen"))
     items.drop(shop.engine)
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_keys_of_any_type_name_exactly_their_rows(shop: Shop, fencepost_store: MemoryStore) -> None:
+    def fences() -> list[int]:
+        return list(connection.scalars(sa.text("SELECT fence FROM visits ORDER BY token, at")))
+
+    tokens = [b"\x00'\\", b"\xff%s"]
+    times = [datetime(2020, 1, day, 1, 2, 3, 4, timezone(timedelta(hours=9))) for day in (1, 2)]
+    key: list[Any] = [sa.Column("token", sa.LargeBinary), sa.Column("at", sa.DateTime(timezone=True))]
+    visits = sa.Table("visits", sa.MetaData(), *key, sa.PrimaryKeyConstraint("token", "at"))
+    diagonal = visits.select().where(sa.tuple_(*key).in_(list(zip(tokens, times))))
+    with shop.engine.begin() as connection:
+        visits.create(connection)
+        connection.execute(visits.insert(), [{"token": token, "at": at} for token in tokens for at in times])
+    shop.execute(*sql.install_statements("postgresql", "visits"))
+    lock = fencepost_store.locks.lock("a")
+    with shop.engine.connect() as connection:
+        with lock as first, fencepost.sqlalchemy.fenced(connection, first, diagonal):
+            assert fences() == [first.fence, 0, 0, first.fence]
+        for plain in (shop.connect(), psycopg2.connect(shop.url)):
+            rows = sql.Rows("visits", token=tokens[1], at=times)
+            with contextlib.closing(plain), lock as later, sql.fenced(plain, later, rows):
+                assert fences() == [first.fence, 0, later.fence, later.fence]
+    shop.execute(*sql.removal_statements("postgresql", "visits"), "DROP TABLE visits")
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_the_work_keeps_the_isolation_level_of_its_connection(shop: Shop, fencepost_store: MemoryStore) -> None:
+    newer, older = shop.connect(), psycopg2.connect(shop.url)
+    newer.isolation_level = psycopg.IsolationLevel.SERIALIZABLE
+    older.isolation_level = "SERIALIZABLE"
+    lock = fencepost_store.locks.lock("a")
+    for connection in (newer, older):
+        with contextlib.closing(connection), sql.fenced(connection, lock, sql.Rows("orders", id=42)) as cursor:
+            cursor.execute("SHOW transaction_isolation")
+            assert cursor.fetchone() == ("serializable",)
+    with (
+        Session(shop.engine.execution_options(isolation_level="AUTOCOMMIT")) as session,
+        pytest.raises(fencepost.Invalid, match="AUTOCOMMIT"),
+        fencepost.sqlalchemy.fenced(session, lock, sa.select(Order)),
+    ):
+        pytest.fail("the work has run")
 
 
 def test_a_table_with_declared_locks_rejects_a_fence_without_a_name(shop: Shop, fencepost_store: MemoryStore) -> None:

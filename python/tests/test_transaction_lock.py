@@ -423,8 +423,9 @@ def test_round_trips_and_commits(database: str) -> None:
         "SELECT FOR UPDATE": (5, 1),
         "transaction_lock": (6, 1),
         "transaction_lock with wait": (6, 1),
-        "several and fenced": (14, 4),
-        "lock and fenced": (10, 4),
+        # It counts transaction ids, and the function for the advance takes one more for its exception handler.
+        "several and fenced": (8, 5),
+        "lock and fenced": (7, 5),
     }
 
 

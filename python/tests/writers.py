@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
@@ -31,10 +31,11 @@ class Writer:
     commit: Callable[[], object]
     savepoint: Callable[[], Any]
 
-    def __init__(self, shop: Shop, library: str, isolation: str | None = None) -> None:
+    def __init__(self, shop: Shop, library: str, isolation: str | None = None, setup: Sequence[str] = ()) -> None:
         self.shop = shop
         self.library = library
         self.isolation = isolation
+        self.setup = setup
 
     def rows(self, **where: int) -> Any:
         if self.library == "django":
@@ -47,6 +48,16 @@ class Writer:
                 scope = "SESSION" if self.shop.is_mysql else "SESSION CHARACTERISTICS AS"
                 execute(f"SET {scope} TRANSACTION ISOLATION LEVEL {self.isolation}")
 
+        def set_up(target: Any) -> None:
+            for statement in self.setup:
+                target.execute(sa.text(statement) if isinstance(target, Session) else statement)
+
+        async def set_up_async(session: AsyncSession) -> None:
+            for statement in self.setup:
+                await session.execute(sa.text(statement))
+
+        options: Any = {"setup": set_up_async if self.library == "asyncio" else set_up} if self.setup else {}
+
         def in_session(session: Any) -> None:
             self.commit, self.savepoint = session.commit, session.begin_nested
             work(lambda statement: session.execute(sa.text(statement)))
@@ -56,25 +67,25 @@ class Writer:
                 drivername="mysql+aiomysql" if self.shop.is_mysql else "postgresql+asyncpg"
             )
             engine = create_async_engine(address, poolclass=sa.NullPool, isolation_level=self.isolation)
-            async with AsyncSession(engine) as session, fencepost.sqlalchemy.fenced_async(session, *named):
+            async with AsyncSession(engine) as session, fencepost.sqlalchemy.fenced_async(session, *named, **options):
                 await session.run_sync(in_session)
 
         if self.library == "asyncio":
             asyncio.run(with_asyncio())
         elif self.library == "sqlalchemy":
             engine = sa.create_engine(self.shop.engine.url, poolclass=sa.NullPool, isolation_level=self.isolation)
-            with Session(engine) as session, fencepost.sqlalchemy.fenced(session, *named):
+            with Session(engine) as session, fencepost.sqlalchemy.fenced(session, *named, **options):
                 in_session(session)
         elif self.library == "django":
             with self.shop.django() as connection:
                 isolate(connection.cursor().execute)
                 self.savepoint = transaction.atomic
-                with fencepost.django.fenced(*named):
+                with fencepost.django.fenced(*named, **options):
                     work(connection.cursor().execute)
         else:
             with contextlib.closing(self.shop.connect(autocommit=True)) as connection:
                 isolate(connection.cursor().execute)
-                with sql.fenced(connection, *named) as cursor:
+                with sql.fenced(connection, *named, **options) as cursor:
                     self.commit = connection.commit
                     work(cursor.execute)
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 from django.db.models.expressions import Col
 
-from fencepost._keys import Keys
+from fencepost._keys import Keys, by_keys, touch_all
+from fencepost._postgres_steps import Found, as_texts, entries_of
 from fencepost._tables import Database, Mode
 
 
@@ -29,30 +30,37 @@ class Connected(Database):
             cursor.execute(sql, values)
             return list(cursor.fetchall()) if cursor.description else ()
 
-    def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
-        """Update the rows in the tables of the model, its parents and its subclasses."""
-        return self.touch_keys(self._find(rows, column), mode, fences)
+    def entries(self, rows: Any) -> Iterable[dict[str, Any]]:
+        """See `Database`."""
+        tables = []
+        for name, key, keys in self._find(rows):
+            *schema, table = name.split(".", 1)
+            texts = iter(as_texts(self, (value for values in keys for value in values)))
+            tables.append(Found(schema[0] if schema else None, table, key, [[next(texts) for _ in key] for _ in keys]))
+        return entries_of(tables)
 
-    def _find(self, rows: Any, column: str) -> list[Keys]:
-        rows = rows.using(self.connection.alias)
-        found = [keys for model in _with_parents(rows.model) for keys in self._in_table_of(model, rows, column)]
-        for link in rows.model._meta.concrete_model._meta.get_fields(include_parents=False, include_hidden=True):
-            if getattr(link, "parent_link", False):
-                keys = list(rows.values_list("pk", flat=True))
-                found += self._find(link.related_model._base_manager.filter(**{f"{link.field.name}__in": keys}), column)
-        return found
+    def touch(self, rows: Any, column: str, mode: Mode, fences: Mapping[str, int]) -> tuple[list[Keys], bool]:
+        """See `Database`."""
+        found = [each for table, key, keys in self._find(rows) for each in by_keys(self, table, key, keys, column)]
+        return touch_all(self, found, mode, fences)
 
     def in_transaction(self) -> bool:
         """Return whether a transaction is open."""
         return bool(self.connection.in_atomic_block or not self.connection.autocommit)
 
-    def _in_table_of(self, model: Any, rows: Any, column: str) -> list[Keys]:
-        fields = key_of(model)
-        keys = [
-            [field.get_db_prep_value(value, self.connection) for field, value in zip(fields, key)]
-            for key in dict.fromkeys(rows.values_list(*(field.attname for field in fields)))
-        ]
-        return self.by_keys(table_of(model), [field.column for field in fields], keys, column)
+    def _find(self, rows: Any) -> Iterator[tuple[str, list[str], list[list[object]]]]:
+        """Yield the tables of the model, its parents and its subclasses, each with its key and that of its rows."""
+        rows = rows.using(self.connection.alias)
+        for model in _with_parents(rows.model):
+            fields = key_of(model)
+            keys = [
+                [field.get_db_prep_value(value, self.connection) for field, value in zip(fields, key)]
+                for key in dict.fromkeys(rows.values_list(*(field.attname for field in fields)))
+            ]
+            yield table_of(model), [field.column for field in fields], keys
+        for link in rows.model._meta.concrete_model._meta.get_fields(include_parents=False, include_hidden=True):
+            if getattr(link, "parent_link", False) and (parents := list(rows.values_list("pk", flat=True))):
+                yield from self._find(link.related_model._base_manager.filter(**{f"{link.field.name}__in": parents}))
 
 
 def loads_related_rows(rows: Any) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any
 
@@ -10,9 +11,9 @@ from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, router, tran
 
 from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
-from fencepost._connections import send
 from fencepost._options import Span
 from fencepost._outcomes import holding
+from fencepost._overlaps import taking_turn
 from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
 from fencepost.django._rows import Connected, loads_related_rows
 from fencepost.errors import Invalid
@@ -34,12 +35,17 @@ def transaction_lock(
         raise outside_transaction("call it inside `transaction.atomic()`")
     connection.validate_no_broken_transaction()
     with connection.wrap_database_errors:
-        request.acquire(lambda statements, values: send(connection.connection, statements, values))
+        request.acquire(connection.connection)
 
 
 @contextlib.contextmanager
 def fenced(
-    lease: Leases, rows: Any = None, *more: Any, column: str = "fence", missing_ok: bool = False
+    lease: Leases,
+    rows: Any = None,
+    *more: Any,
+    column: str = "fence",
+    missing_ok: bool = False,
+    setup: Callable[[Any], object] | None = None,
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
@@ -54,9 +60,19 @@ def fenced(
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
+
+    `setup` runs first in each of the block's transactions, and gets a cursor. Use it for `SET LOCAL` of a tenant, a
+    role or `search_path`, without which row-level security makes a row count as missing.
     """
-    with holding(lease) as held, _run(Block(held, (rows, *more), column, missing_ok)):
-        yield
+
+    def set_up(setup: Callable[[Any], object]) -> object:
+        with connections[_alias(block.rows[0])].cursor() as cursor:
+            return setup(cursor)
+
+    with holding(lease) as held:
+        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
+        with taking_turn(block), _run(block):
+            yield
 
 
 @contextlib.contextmanager

@@ -1,11 +1,12 @@
 import { hostname } from "node:os";
 import { Endpoint } from "./endpoint.js";
 import { FencepostError, failure, type Holder, warn } from "./errors.js";
-import { type Database, FencedCall, type FencedWork } from "./fenced.js";
-import type { FencedRow } from "./fenced-row.js";
+import { FencedCall, type FencedOptions, type FencedWork } from "./fenced.js";
+import type { FencedRow, LeasedRow } from "./fenced-row.js";
 import type { Jsonified } from "./json.js";
-import type { Leadership, Lease, RenewedLease, Run } from "./lease.js";
+import { type Leadership, type Lease, type RenewedLease, type Run, SHARED_LEASES } from "./lease.js";
 import { Leasing } from "./leasing.js";
+import type { Database } from "./libraries.js";
 import { runOnce } from "./once.js";
 import type {
   CampaignOptions,
@@ -96,6 +97,13 @@ export class Fencepost implements AsyncDisposable {
 
   /** The same call with default options. */
   fenced<Db extends Database, T>(db: Db, rows: FencedRow | readonly FencedRow[], work: FencedWork<Db, T>): Promise<T>;
+  /** The same call under a `lease` that you already hold, such as a leader's. It takes and releases no lock. */
+  fenced<Db extends Database, T>(
+    db: Db,
+    rows: LeasedRow | readonly LeasedRow[],
+    options: FencedOptions<Db> & { lease: Lease | Several },
+    work: FencedWork<Db, T>,
+  ): Promise<T>;
   /**
    * Takes the locks of `rows`, runs `work` in a PostgreSQL transaction, and commits only if no newer holder has reached
    * any of those rows. Name each row that a lock protects, even if the work only reads it.
@@ -111,17 +119,17 @@ export class Fencepost implements AsyncDisposable {
   fenced<Db extends Database, T>(
     db: Db,
     rows: FencedRow | readonly FencedRow[],
-    options: SeveralOptions,
+    options: FencedOptions<Db>,
     work: FencedWork<Db, T>,
   ): Promise<T>;
   async fenced(
     db: Database,
-    rows: FencedRow | readonly FencedRow[],
+    rows: LeasedRow | readonly LeasedRow[],
     first: object,
     second?: FencedWork<unknown, unknown>,
   ): Promise<unknown> {
-    const call = new FencedCall(rows, first, second);
-    return call.run(db, () => this.#several(call.locks, call.options), this.#leasing.nesting);
+    const call = new FencedCall(db, rows, first, second);
+    return await call.run((locks, options) => this.#several(locks, options), this.#leasing.nesting);
   }
 
   /** The same call with default options. */
@@ -330,7 +338,13 @@ export class Fencepost implements AsyncDisposable {
 
   #lock(name: string, options: LockOptions): Promise<RenewedLease> {
     const endpoint = new Endpoint(this.#transport, "locks", name);
-    return this.#leasing.acquire(endpoint, "take", options, (reply) => this.#leasing.hold(endpoint, reply, "release"));
+    const hold = (reply: Reply) => this.#leasing.hold(endpoint, reply, "release");
+    const holdShared = async (reply: Reply) => {
+      const lease = await hold(reply);
+      SHARED_LEASES.add(lease);
+      return lease;
+    };
+    return this.#leasing.acquire(endpoint, "take", options, options.shared || options.of ? holdShared : hold);
   }
 
   async #campaign(name: string, options: CampaignOptions): Promise<RenewedLease & Leadership> {

@@ -1,203 +1,246 @@
-// A transaction that commits only if no newer holder has reached its rows. The steps and their SQL are those of the
-// other languages, and tests/database-cases holds all of them to the same outcomes.
+// A transaction that commits only if no newer holder has reached its rows. The database's functions take the steps, as for
+// the other languages, and tests/database-cases holds all of them to the same outcomes.
 //
 // The rows advance in a transaction of their own. Otherwise a holder that is paused after its read would keep them
 // locked, and the next holder could not work.
 
-import { type Connection, checkoutOf } from "./checkout.js";
-import { type PgConnection, type Query, serverErrors } from "./drivers.js";
-import {
-  BusyError,
-  CommitUnknownError,
-  FencepostError,
-  failure,
-  hasCode,
-  LeaseLostError,
-  messageOf,
-  StaleError,
-  warn,
-} from "./errors.js";
-import { declaration, type FencedRow, NamedRow } from "./fenced-row.js";
+import { type Adapter, firstRow, type RunTransaction, type SendStatement } from "./adapter.js";
+import { BusyError, failure, warn } from "./errors.js";
+import { explain, explainAdvance, explainCheck, explainCommit, rethrowAs } from "./fenced-errors.js";
+import { type LeasedRow, type NamedRow, namedRow } from "./fenced-row.js";
+import { FENCED_HOLDINGS, HeldLease, nestedCall } from "./held-lease.js";
+import type { Lease } from "./lease.js";
+import { adapterOf, type TransactionOf } from "./libraries.js";
+import { Loan } from "./loan.js";
 import type { NestingCheck } from "./nesting.js";
-import { optionsOf, type SeveralOptions, settingsOf } from "./options.js";
-import { withConnection } from "./pool-wait.js";
+import { optionsOf, type SeveralOptions, settingsOf, toSpan } from "./options.js";
+import { PoolWait } from "./pool-wait.js";
+import { findServerError } from "./server-errors.js";
 import type { Several, SeveralLeases } from "./several.js";
-import { ALLOW_COMMIT, DECLARE, FORBID_COMMIT } from "./sql.js";
+import { ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS } from "./sql.js";
 import { Stopwatch } from "./stopwatch.js";
 import { withoutGenerator, workOf } from "./work.js";
 
-/** What `fenced` runs on: a `Pool` or a `Client` of `pg`, or a database of Drizzle or Kysely on `pg`. */
-export type Database =
-  | { readonly totalCount: number }
-  | PgConnection
-  | { readonly _: { readonly session: object }; readonly rollback?: never }
-  | { readonly isTransaction: boolean };
-
-/** What the work of `fenced` gets: a client of `pg`, or a transaction of Drizzle or Kysely, with your schema's types. */
-export type TransactionOf<Db> = Db extends { transaction(): { execute(work: (tx: infer Tx) => never): unknown } }
-  ? Tx
-  : Db extends { transaction(work: (tx: infer Tx) => never): unknown }
-    ? Tx
-    : Db extends { totalCount: number; connect(then: (error: unknown, client: infer Tx, done: unknown) => void): void }
-      ? NonNullable<Tx>
-      : Db;
-
 /** The function that you pass to `fenced`. Send all its statements through `tx`, and leave the commit to `fenced`. */
 export type FencedWork<Db, T> = (tx: TransactionOf<Db>, held: Several) => T | PromiseLike<T>;
+
+/** The options of `fenced`. */
+export interface FencedOptions<Db> extends SeveralOptions {
+  /**
+   * Runs first in each of the call's transactions, so that you can set a tenant, a role or the `search_path` with `SET
+   * LOCAL`. It runs at least twice, and should do nothing else.
+   */
+  setup?: ((tx: TransactionOf<Db>) => unknown) | undefined;
+  /**
+   * A lease that you already hold, such as a leader's or a scheduled run's. The call then takes and releases no lock.
+   * Calls under one lease take turns, and `waitMs` limits the wait for that.
+   */
+  lease?: Lease | Several | undefined;
+}
 
 /** How often the advance is repeated after a deadlock or a serialization failure. */
 const CONFLICT_RETRIES = 4;
 /** The advance waits this long for a locked row whatever `waitMs` is, since the last holder may just be committing. */
 const FIRST_WAIT_MS = 1000;
-/** The limit of `lock_timeout`. */
-const LONGEST_WAIT_MS = 2 ** 31 - 1;
-/** The classes of errors with which a server or a pooler can end a session after the commit has taken effect. */
-const ENDS_SESSION = /^(08|53|57P|58|XX)/;
+/** For a library that hides its driver's timeout. */
+const ASSUMED_TIMEOUT_MS = 1000;
+
+type Body = (tx: unknown, send: SendStatement, loan: Loan) => Promise<void>;
+
+/** The locks under which a call runs. */
+interface Holding {
+  held: Several;
+  confirm(): Promise<void>;
+}
 
 /** One call of `fenced`. */
 export class FencedCall {
-  /** Each lock once. New rows belong to the first. */
-  readonly locks: string[];
-  readonly options: SeveralOptions;
-  readonly #rows: NamedRow[];
+  readonly #db: object;
+  readonly #adapter: Adapter;
+  readonly #rows: [NamedRow, ...NamedRow[]];
   readonly #work: FencedWork<unknown, unknown>;
+  readonly #options: SeveralOptions;
+  readonly #setup: FencedOptions<unknown>["setup"];
+  readonly #lease: HeldLease | undefined;
   readonly #began = new Stopwatch();
+  #hasWorkBegun = false;
+  #result: unknown;
 
   /** Without `second`, `first` is the work. */
-  constructor(rows: FencedRow | readonly FencedRow[], first: SeveralOptions, second?: FencedWork<unknown, unknown>) {
+  constructor(
+    db: object,
+    rows: LeasedRow | readonly LeasedRow[],
+    first: FencedOptions<unknown>,
+    second?: FencedWork<unknown, unknown>,
+  ) {
     this.#work = workOf(first, second);
-    this.options = settingsOf("fenced", optionsOf(second ? first : undefined), [
-      "waitMs",
-      "signal",
-      "ttlMs",
-      "maxHoldMs",
-    ]);
-    this.#rows = [rows].flat().map((row) => new NamedRow(row));
-    if (this.#rows.length === 0) throw failure("invalid", "fenced got no rows; name each row that a lock protects");
-    this.locks = [...new Set(this.#rows.map((row) => row.lock))];
-    this.#rows.sort((one, other) => Buffer.compare(Buffer.from(one.order), Buffer.from(other.order)));
+    const given = optionsOf(second ? first : undefined);
+    const forLocks = given.lease === undefined ? (["ttlMs", "maxHoldMs"] as const) : [];
+    const name = given.lease === undefined ? "fenced" : "fenced with a lease";
+    const { setup, lease, ...options } = settingsOf(name, given, ["waitMs", "signal", ...forLocks, "setup", "lease"]);
+    if (setup !== undefined && typeof setup !== "function") throw failure("invalid", "setup must be a function of tx");
+    if (options.waitMs !== Infinity) toSpan(options.waitMs ?? 0);
+    this.#db = db;
+    this.#adapter = adapterOf(db);
+    this.#options = options;
+    this.#setup = setup;
+    this.#lease = lease === undefined ? undefined : HeldLease.of(lease);
+
+    const names = this.#lease?.held.names;
+    const onlyLock = names?.length === 1 ? names[0] : undefined;
+    const [row, ...others] = [rows].flat().map((row) => namedRow(row, onlyLock, this.#adapter.writesUtc));
+    if (!row) throw failure("invalid", "fenced got no rows; name each row that a lock protects");
+    this.#rows = [row, ...others];
   }
 
-  async run(db: object, take: () => Promise<SeveralLeases>, nesting: NestingCheck): Promise<unknown> {
-    const checkout = await checkoutOf(db);
-    const held = await take().catch(rethrowAs("lost"));
-    held.beginWork();
-    let result: unknown;
-    try {
-      const wait = { db, checkout, leftMs: this.#leftMs, signals: [this.options.signal, held.signal] };
-      result = await withConnection(wait, async (connection) => {
-        await this.#advance(connection.query, held).catch((error) => refuseForeignFence(error, held));
-        const work = withoutGenerator((transaction) => {
-          this.options.signal?.throwIfAborted();
-          return this.#work(transaction, held);
-        });
-        return this.#commit(connection, held, nesting.holding(this.locks, work));
+  async run(
+    take: (locks: string[], options: SeveralOptions) => Promise<SeveralLeases>,
+    nesting: NestingCheck,
+  ): Promise<unknown> {
+    const lease = this.#lease;
+    if (lease) {
+      const run = () => this.#runUnder(lease, (work) => lease.mark(this.#db, work));
+      await lease.inTurn(this.#db, this.#leftMs, this.#options.signal, run).catch(async (error) => {
+        // A leader's signal also aborts at a stop, so only `check` tells of a loss.
+        throw explain(error, await Promise.try(lease.held.check).catch((loss) => loss));
       });
+      return this.#result;
+    }
+
+    const locks = [...new Set(this.#rows.map((row) => row.lock))];
+    const held = await take(locks, this.#options).catch(rethrowAs("lost"));
+    held.beginWork();
+    FENCED_HOLDINGS.add(held);
+    try {
+      await this.#runUnder({ held, confirm: () => held.confirm() }, (work) => nesting.holding(locks, work)(undefined));
     } catch (error) {
       throw explain(error, await release(held));
     }
     // The database has checked the rows, so a loss since then has done no harm.
     await release(held);
-    return result;
+    return this.#result;
   }
 
   get #leftMs(): number {
-    return Math.ceil((this.options.waitMs ?? Infinity) - this.#began.elapsedMs);
+    return Math.ceil((this.#options.waitMs ?? Infinity) - this.#began.elapsedMs);
   }
 
-  async #advance(query: Query, held: SeveralLeases): Promise<void> {
-    const { signal } = this.options;
-    let waitMs = FIRST_WAIT_MS;
+  /** Makes attempts until the work has begun. `mark` runs the work so that nested calls can be found. */
+  async #runUnder(holding: Holding, mark: (work: () => unknown) => Promise<unknown>): Promise<void> {
+    const { signal, waitMs = Infinity } = this.#options;
     let waitedMs = 0; // ends the wait even in a test that has stopped the clocks
+    let hasWarned = false;
     for (let conflicts = 0; ;) {
       signal?.throwIfAborted();
-      held.check();
-      let current = this.#rows[0] as NamedRow;
+      holding.held.check();
+      let sliceMs = 0;
+      const nextSliceMs = () => {
+        // No signal can cancel a request, and one request can wait both for a row and for its turn.
+        sliceMs = Math.ceil(Math.min(FIRST_WAIT_MS, (this.#adapter.timeoutMs ?? ASSUMED_TIMEOUT_MS) / 4));
+        return sliceMs;
+      };
       try {
-        await query("BEGIN ISOLATION LEVEL READ COMMITTED");
-        for (current of this.#rows) await current.advance(query, held, waitMs === Infinity ? undefined : `${waitMs}ms`);
-        await query("COMMIT");
-        return;
+        return await this.#attempt(holding, nextSliceMs, mark);
       } catch (error) {
-        await query("ROLLBACK").catch(() => Promise.reject(error));
-        const code = serverErrors(error)[0]?.code;
+        if (this.#hasWorkBegun) throw error;
         // The last writes of an older holder must not make the present one fail.
-        if ((code === "40001" || code === "40P01") && conflicts++ < CONFLICT_RETRIES) continue;
-        if (code !== "55P03" || waitMs === Infinity) throw error;
+        if (findServerError(error, "40001", "40P01") && conflicts++ < CONFLICT_RETRIES) continue;
+        const busy = findServerError(error, "FP017");
+        if (!busy) throw await explainAdvance(error, this.#rows[0].table, holding.confirm);
 
+        const isTurn = busy.message.startsWith("another fenced call");
+        if (isTurn && this.#lease?.isNested()) throw nestedCall();
         signal?.throwIfAborted();
-        const isFirstWait = waitedMs === 0;
-        waitedMs += waitMs;
-        const leftMs = Math.min(this.#leftMs, Math.ceil((this.options.waitMs ?? Infinity) - waitedMs));
-        const problem =
-          `another transaction, probably that of a paused holder, has locked a row of ${current.table} under ` +
-          `${current.lock}; set idle_in_transaction_session_timeout, so that the server ends such transactions`;
-        if (leftMs <= 0) throw new BusyError("busy", problem, { lock: current.lock, cause: error });
-        if (isFirstWait) warn(`fenced is waiting, because ${problem}`);
-        // A signal cannot cancel a statement, so the wait then takes several.
-        if (signal) waitMs = Math.min(leftMs, FIRST_WAIT_MS);
-        else waitMs = leftMs > LONGEST_WAIT_MS ? Infinity : leftMs;
+        waitedMs += sliceMs;
+        if (waitedMs < FIRST_WAIT_MS) continue;
+        const problem = `${busy.message}; ${busy.hint}`;
+        if (Math.min(this.#leftMs, waitMs - waitedMs) <= 0) {
+          throw new BusyError("busy", problem, { lock: busy.detail ?? "", cause: error });
+        }
+        if (!hasWarned && !isTurn) warn(`fenced is waiting, because ${problem}`);
+        hasWarned ||= !isTurn;
       }
     }
   }
 
-  async #commit<T>(
-    connection: Connection,
-    held: SeveralLeases,
-    work: (transaction: unknown) => Promise<T>,
-  ): Promise<T> {
-    const fences = [declaration("write", this.locks, held)];
-    let failed: { error: unknown } | undefined;
-    let isCommitting = false;
-    try {
-      return await connection.transaction(async (query, lend) => {
-        try {
-          await query(DECLARE, fences);
-          await query(FORBID_COMMIT);
-          held.check();
-          const result = await lend(work);
+  async #attempt(
+    { held, confirm }: Holding,
+    sliceMs: () => number,
+    mark: (work: () => unknown) => Promise<unknown>,
+  ): Promise<void> {
+    const adapter = this.#adapter;
+    const rows = [...this.#rows, ...(this.#lease ? held.names.map((lock) => ({ lock })) : [])];
+    const fenced = rows.map((row) => ({ ...row, fence: String(held.fence(row.lock)) }));
+    const call = () =>
+      JSON.stringify({ rows: fenced, wait_ms: sliceMs(), shares_lease: Boolean(this.#lease), can_ask_store: true });
+    let advanced = "";
+    let isChecked = false;
 
-          await query(ALLOW_COMMIT).catch((error) => Promise.reject(explainEnd(error)));
-          await query(DECLARE, fences); // the work may have bypassed the fence
-          const proofs = [];
-          for (const row of this.#rows) proofs.push(await row.provesLease(query, held, this.locks[0] as string));
-          // While the store still has the leases, no newer holder has existed.
-          if (proofs.includes(false)) await held.confirm().catch(rethrowAs("stale"));
-          held.check();
-          isCommitting = true;
-          return result;
-        } catch (error) {
-          failed = { error };
-          throw error;
-        }
-      });
-    } catch (error) {
-      if (failed) throw failed.error;
-      const code = serverErrors(error)[0]?.code;
-      const isRefusal = code !== undefined && !ENDS_SESSION.test(code);
-      if (!isCommitting || isRefusal) throw error;
-      throw new CommitUnknownError(
-        "commit-unknown",
-        `the connection failed during the commit (${messageOf(error)}), so the work under ${this.locks[0]} may or may ` +
-          "not be committed; look at your data before you repeat it",
-        { cause: error },
+    const work: Body = async (tx, send, loan) => {
+      held.check();
+      this.#options.signal?.throwIfAborted();
+      this.#hasWorkBegun = true;
+      this.#result = await loan.run(() => mark(() => withoutGenerator(() => this.#work(tx, held))(undefined)));
+
+      const checked = await send(this.#statement(CHECK_ROWS, advanced)).catch((error) =>
+        Promise.reject(explainCheck(error)),
       );
-    }
-  }
-}
+      // While the store still has the leases, no newer holder has existed.
+      if (firstRow(checked)[0] !== null) await confirm().catch(rethrowAs("stale"));
+      held.check();
+      isChecked = true;
+    };
+    const signals = [this.#options.signal, this.#lease ? undefined : held.signal];
+    const transaction = (run: RunTransaction, body: Body) =>
+      this.#transaction(run, new PoolWait(this.#db, adapter, this.#leftMs, signals), body).catch((error) => {
+        throw isChecked ? explainCommit(error, this.#rows[0].lock) : error;
+      });
 
-/** Rethrows the error of the advance. But if the store still has the leases, a higher fence is no newer holder's. */
-async function refuseForeignFence(error: unknown, held: SeveralLeases): Promise<never> {
-  const rejection = error instanceof StaleError ? error : serverErrors(error).find(({ code }) => code === "FP002");
-  if (!rejection) throw error;
-  await held.confirm().catch(() => Promise.reject(error));
-  throw failure(
-    "foreign-fence",
-    `${rejection.message}; the lease is still valid, so that fence comes from another store, such as an earlier ` +
-      "memory: store, or from before a restore, and a retry will not help; make all writers use one store, and reset " +
-      "the fence as docs/reference/strict-tables.md#reset-a-fence says",
-    error,
-  );
+    if (adapter.runScript && !this.#setup) {
+      return await transaction(adapter.runScript, async (tx, send, loan) => {
+        const text = call();
+        const [advance, begin] = [ADVANCE_ROWS, BEGIN_WORK].map((template) => this.#statement(template, text));
+        const script = `BEGIN ISOLATION LEVEL READ COMMITTED; ${advance}; COMMIT; BEGIN; ${begin}`;
+        advanced = String(firstRow(await send(script))[0]);
+        await work(tx, send, loan);
+      });
+    }
+    const run: RunTransaction = (body, admit) => adapter.runTransaction(body, admit);
+    await transaction(run, async (tx, send, loan) => {
+      await send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+      await loan.run(() => this.#setup?.(tx));
+      advanced = String(firstRow(await send(this.#statement(ADVANCE_ROWS, call())))[0]);
+    });
+    await transaction(run, async (tx, send, loan) => {
+      await loan.run(() => this.#setup?.(tx));
+      await send(this.#statement(BEGIN_WORK, advanced));
+      await work(tx, send, loan);
+    });
+  }
+
+  /** Ends with the error of `body` if that fails, and never before `body` has ended, whatever the library does. */
+  async #transaction(run: RunTransaction, wait: PoolWait, body: Body): Promise<void> {
+    const loan = new Loan();
+    let running: Promise<void> | undefined;
+    const begin = async (tx: unknown, send: SendStatement) => {
+      wait.end();
+      running = body(tx, send, loan);
+      await running;
+    };
+    try {
+      await wait.limit(Promise.try(run, begin, loan.admit));
+    } finally {
+      await running;
+    }
+    if (!running) throw failure("invalid", "the adapter has returned without calling its body; await the transaction");
+  }
+
+  /** A script has no parameters, and hex digits are safe with every driver and setting. */
+  #statement(template: string, argument: string): string {
+    const schema = /^([^.]*)\./.exec(this.#rows[0].table)?.[1];
+    const text = `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(argument).toString("hex")}', 'hex'), 'UTF8')`;
+    return template.replace("$1", text).replace("{schema}", () => (schema ? `"${schema.replaceAll('"', '""')}".` : ""));
+  }
 }
 
 /** Releases the locks, and returns the loss if there was one. */
@@ -207,58 +250,4 @@ async function release(held: Several): Promise<unknown> {
     () => known,
     (loss) => known ?? loss,
   );
-}
-
-/** Explains why the transaction cannot commit, although the work has returned. */
-function explainEnd(error: unknown): unknown {
-  const code = serverErrors(error)[0]?.code;
-  if (code === "25P02") {
-    const advice = "let the error pass, or put a savepoint around the statement";
-    return failure("aborted", `the work caught a database error, which has rolled it all back; ${advice}`, error);
-  }
-  if (code === "34000") {
-    const state = "so its earlier statements were rolled back, and any later ones ran outside it";
-    return failure("aborted", `the work has ended its transaction, ${state}; leave that to fenced`, error);
-  }
-  return error;
-}
-
-/** Returns the error for the caller. A late holder can fail in many ways, such as by a constraint or a missing row. */
-function explain(error: unknown, loss: unknown): unknown {
-  if (error instanceof CommitUnknownError || error instanceof StaleError || hasCode(error, "foreign-fence"))
-    return error;
-  const find = (code: string) => serverErrors(error).find((each) => each.code === code);
-  const rejection = find("FP002");
-  if (rejection) return stale("stale", rejection, error);
-  if (loss instanceof LeaseLostError) return stale("lost", loss, error);
-  if (error instanceof FencepostError) return error;
-
-  const otherLock = find("FP011");
-  if (otherLock) {
-    const advice = "name each row that the work changes, with its own lock";
-    return failure("wrong-lock", `${otherLock.message}, so nothing was committed; ${advice}`, error);
-  }
-  if (find("FP010")) {
-    const advice = "send all statements of the work through its first argument, and not through the pool or db";
-    return failure(
-      "invalid",
-      `a table has rejected a write from outside the fenced transaction, which was rolled back; ${advice}`,
-      error,
-    );
-  }
-  if (find("42704")?.message.includes("leave the commit")) {
-    return failure("aborted", "the work sent COMMIT, which has rolled it back; leave the commit to fenced", error);
-  }
-  return error;
-}
-
-function rethrowAs(code: "stale" | "lost"): (error: unknown) => never {
-  return (error) => {
-    throw error instanceof LeaseLostError ? stale(code, error) : error;
-  };
-}
-
-function stale(code: "stale" | "lost", reason: unknown, cause = reason): StaleError {
-  const what = messageOf(reason).replace(/; stop the work.*/, "");
-  return new StaleError(code, `${what}; nothing was committed, so you can repeat the call`, { cause });
 }

@@ -1,5 +1,8 @@
+export type { DatabaseAdapter, SendStatement } from "./adapter.js";
+export type { DrizzleTransaction } from "./adapters/drizzle.js";
+export type { KyselyTransaction } from "./adapters/kysely.js";
+export type { PgConnection } from "./adapters/pg.js";
 export { Fencepost, type Leader } from "./client.js";
-export type { DrizzleTransaction, KyselyTransaction, PgConnection } from "./drivers.js";
 export {
   AccessDeniedError,
   BusyError,
@@ -11,10 +14,11 @@ export {
   StaleError,
   UnavailableError,
 } from "./errors.js";
-export type { Database, FencedWork, TransactionOf } from "./fenced.js";
-export type { FencedRow } from "./fenced-row.js";
+export type { FencedOptions, FencedWork } from "./fenced.js";
+export type { FencedRow, LeasedRow } from "./fenced-row.js";
 export type { Jsonified, NotStored } from "./json.js";
 export type { Leadership, Lease, Run } from "./lease.js";
+export type { Database, OpenTransaction, TransactionOf } from "./libraries.js";
 export { metrics } from "./metrics.js";
 export type {
   AcquireOptions,

@@ -63,6 +63,9 @@ export interface Run extends Lease {
   readonly attempt: number;
 }
 
+/** The leases of readers and of a semaphore's permits, which others hold at the same time. */
+export const SHARED_LEASES = new WeakSet<object>();
+
 export function noFence(name: string): FencepostError {
   return failure("unsupported", `the store issued no fence for ${name}; on Redis, add ?fence=clock to its URL`);
 }
@@ -246,6 +249,11 @@ export class RenewedLease implements Lease {
       this.#watchdog.stop();
       this.#unlist?.();
     }
+  }
+
+  /** It differs from `name` for a key of `once`. */
+  lockName(): string {
+    return this.#endpoint.lock;
   }
 
   confirm(): Promise<void> {

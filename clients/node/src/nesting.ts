@@ -68,7 +68,7 @@ export class NestingCheck {
       warn(
         `a call waits for ${lock}, which the work around it already holds; locks are not re-entrant, not even for ` +
           "readers, so the call can wait forever; pass the lease to the inner function instead; fenced takes " +
-          "its own locks, so remove the lock around it, or name all rows in one call",
+          "its own locks, so give it the outer one as its option lease, or name all rows in one call",
       );
     }
     return wait;

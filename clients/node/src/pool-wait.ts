@@ -2,9 +2,8 @@
 // connection that comes too late is given back unused.
 
 import { forwardAbort } from "./activities.js";
+import type { Adapter } from "./adapter.js";
 import { Alarm } from "./alarm.js";
-import type { Checkout, Connection } from "./checkout.js";
-import { isExhausted } from "./drivers.js";
 import { failure, warn } from "./errors.js";
 
 /** A shorter wait is normal, so it is allowed whatever `waitMs` is. */
@@ -12,47 +11,45 @@ const USUAL_WAIT_MS = 1000;
 const ADVICE = "enlarge the pool, or look for code that keeps a connection while it calls fenced";
 const HAS_WARNED = new WeakSet<object>();
 
-export interface PoolWait {
-  db: object;
-  checkout: Checkout;
-  /** What is left of `waitMs`. It ends only the wait for an exhausted pool, and not that for a slow login. */
-  leftMs: number;
-  signals: (AbortSignal | undefined)[];
-}
+export class PoolWait {
+  readonly #outcome = Promise.withResolvers<unknown>();
+  readonly #alarms: Alarm[];
+  readonly #unlink: () => void;
+  #hasGivenUp = false;
 
-/** Runs `use` with a connection, unless the wait for that ends first. */
-export function withConnection<T>(wait: PoolWait, use: (connection: Connection) => Promise<T>): Promise<T> {
-  const { db, checkout, leftMs, signals } = wait;
-  return new Promise((resolve, reject) => {
-    let hasGivenUp = false;
+  /** `leftMs` is what is left of `waitMs`. It ends only the wait for an exhausted pool, and not that for a slow login. */
+  constructor(db: object, adapter: Adapter, leftMs: number, signals: (AbortSignal | undefined)[]) {
     const giveUp = (reason: unknown) => {
-      hasGivenUp = true;
-      reject(reason);
+      this.#hasGivenUp = true;
+      this.#outcome.reject(reason);
     };
     const timeOut = () => {
-      if (!isExhausted(db)) return;
-      giveUp(
-        failure("unavailable", `the pool had no free connection within waitMs, so the work has not run; ${ADVICE}`),
-      );
+      const problem = "the pool had no free connection within waitMs, so the work has not run";
+      if (adapter.isExhausted?.()) giveUp(failure("unavailable", `${problem}; ${ADVICE}`));
     };
     const warnOnce = () => {
-      if (hasGivenUp || HAS_WARNED.has(db)) return;
+      if (this.#hasGivenUp || HAS_WARNED.has(db)) return;
       HAS_WARNED.add(db);
       warn(`fenced holds its locks, and has waited a second for a connection; if the database is well, ${ADVICE}`);
     };
+    this.#unlink = forwardAbort(signals, { abort: giveUp });
+    this.#alarms = [new Alarm("request", USUAL_WAIT_MS, warnOnce)];
+    if (leftMs !== Infinity) this.#alarms.push(new Alarm("request", Math.max(leftMs, USUAL_WAIT_MS), timeOut));
+  }
 
-    const unlink = forwardAbort(signals, { abort: giveUp });
-    const alarms = [new Alarm("request", USUAL_WAIT_MS, warnOnce)];
-    if (leftMs !== Infinity) alarms.push(new Alarm("request", Math.max(leftMs, USUAL_WAIT_MS), timeOut));
-    const endWait = () => {
-      unlink();
-      for (const alarm of alarms) alarm.cancel();
-    };
+  /** Returns the outcome of `transaction`, unless the wait for its connection ends first. */
+  limit(transaction: Promise<unknown>): Promise<unknown> {
+    return Promise.race([this.#outcome.promise, transaction.finally(() => this.#cancel())]);
+  }
 
-    const outcome = checkout(async (connection) => {
-      endWait();
-      return hasGivenUp ? (undefined as never) : await use(connection);
-    });
-    outcome.then(resolve, reject).finally(endWait);
-  });
+  /** Call it when the connection has come. It throws if that is too late. */
+  end(): void {
+    this.#cancel();
+    if (this.#hasGivenUp) throw failure("unavailable", "the connection has come too late");
+  }
+
+  #cancel(): void {
+    this.#unlink();
+    for (const alarm of this.#alarms) alarm.cancel();
+  }
 }

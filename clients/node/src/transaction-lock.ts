@@ -2,11 +2,13 @@
 // exclude each other, and never deadlock.
 
 import { createHash } from "node:crypto";
-import { type DrizzleTransaction, type KyselyTransaction, type PgConnection, type Query, queryOf } from "./drivers.js";
+import { firstRow, outsideTransaction, type SendStatement } from "./adapter.js";
 import { BusyError, failure, invalidName } from "./errors.js";
+import { lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { settingsOf, toSpan } from "./options.js";
 import { LOCK_ANSWER, LOCK_ARGUMENTS, LOCK_TRY, LOCK_WAIT } from "./sql.js";
 import { Stopwatch } from "./stopwatch.js";
+import { Turns } from "./turns.js";
 import { refuseWork } from "./work.js";
 
 /** The options of `transactionLock`. */
@@ -25,15 +27,15 @@ const MAX_NAME_BYTES = 512;
 const LONGEST_WAIT_MS = 86_400_000;
 /** A signal cannot cancel a request. This is long enough for the server to find a deadlock. */
 const CANCELLABLE_WAIT_MS = 2000;
+/** For a library that hides its driver's timeout. The server looks for a deadlock only after a second. */
+const SHORT_WAIT_MS = 1100;
 /** What the other languages refuse in a name: a character that nobody sees would make it a different lock. */
 const INVISIBLE = /^\ufeff|[\p{Cc}\p{Surrogate}]|[\s\u00ad\u200b-\u200f\u202a-\u202e\u2060-\u2069]$/u;
 
+/** The statements of a round pass their values in settings, so the rounds in one transaction must not overlap. */
+const TURNS = new Turns<unknown>();
+
 const REFUSALS = new Map([
-  [
-    "outside",
-    "no transaction is open, so the lock would end at once; pass the tx of db.transaction(), or a client from " +
-      "pool.connect() after BEGIN, and not the pool or db itself",
-  ],
   ["standby", "the server is a standby, where a lock excludes no writer; connect to the primary"],
   [
     "snapshot",
@@ -58,15 +60,15 @@ const REFUSALS = new Map([
  *
  * @throws BusyError if a lock is still busy after `waitMs`. The call has then taken none, and the transaction can go on.
  * @throws InvalidRequestError where the lock would protect nothing: outside a transaction, on a standby, and above the
- * isolation level `READ COMMITTED`.
+ * isolation level `READ COMMITTED`. It also refuses an ORM that answers all reads from a cache.
  */
 export function transactionLock(
-  transaction: PgConnection | DrizzleTransaction | KyselyTransaction,
+  transaction: OpenTransaction,
   names: string | Iterable<string>,
   options?: TransactionLockOptions,
 ): Promise<void>;
 export async function transactionLock(
-  transaction: PgConnection | DrizzleTransaction | KyselyTransaction,
+  transaction: OpenTransaction,
   names: string | Iterable<string>,
   options: TransactionLockOptions = {},
   work?: unknown,
@@ -79,35 +81,47 @@ export async function transactionLock(
   const { waitMs = Infinity, namespace = "fencepost", signal } = settings;
   if (waitMs !== Infinity) toSpan(waitMs);
   const locks = byKey(checked("namespace", namespace), typeof names === "string" ? [names] : names);
-  const query = queryOf(transaction);
-  if (!query)
-    throw failure("invalid", "transactionLock needs a connection of pg, or a transaction of Drizzle or Kysely on pg");
+  const { send, isOpen, takesScripts, timeoutMs } = await lockTargetOf(transaction);
 
   const began = new Stopwatch();
   const keys = [...locks.keys()];
-  const longestMs = signal ? CANCELLABLE_WAIT_MS : LONGEST_WAIT_MS;
+  const sliceMs = timeoutMs === undefined ? SHORT_WAIT_MS : Math.floor(timeoutMs / 2);
+  const longestMs = Math.min(sliceMs, signal ? CANCELLABLE_WAIT_MS : LONGEST_WAIT_MS);
   signal?.throwIfAborted();
-  // Only a query without parameters can tell that no transaction is open, so our numbers go into its text.
-  if (keys.length === 1 && (await ask(query, LOCK_TRY.replace("$1", `'${keys[0]}'`))) === "taken") return;
-  for (;;) {
-    const leftMs = Math.ceil(Math.min(Math.max(waitMs - began.elapsedMs, 0), longestMs));
-    await query(`${LOCK_ARGUMENTS.replace("$1", `'${leftMs} ms'`).replace("$2", `'{${keys}}'`)}; ${LOCK_WAIT}`);
-    const answer = await ask(query, LOCK_ANSWER); // apart, since Kysely drops the rows of a script
+  // Outside a transaction, this statement would report a lock that has already ended.
+  const [first, id] = await ask(send, LOCK_TRY.replace("$1", isOpen && keys.length === 1 ? `'${keys[0]}'` : "NULL"));
+  if (first === "taken") return;
+
+  for (let round = 0; ; round++) {
+    const [answer] = await TURNS.take(id, async (earlier) => {
+      await earlier;
+      // After `Promise.all` has rejected, this call goes on, while its connection may serve the next transaction.
+      const hasWaited = earlier !== undefined || round > 0;
+      if (hasWaited && (await ask(send, LOCK_TRY.replace("$1", "NULL")))[1] !== id) throw outsideTransaction();
+
+      const leftMs = Math.ceil(Math.min(Math.max(waitMs - began.elapsedMs, 0), longestMs));
+      const steps = [LOCK_ARGUMENTS.replace("$1", `'${leftMs} ms'`).replace("$2", `'{${keys}}'`), LOCK_WAIT];
+      // A script is a transaction even if none is open, so it would wait in vain.
+      for (const text of isOpen && takesScripts ? [steps.join("; ")] : steps) await send(text);
+      return await ask(send, LOCK_ANSWER.replace("$1", `'{${keys}}'`));
+    });
     if (answer === "taken") return;
     signal?.throwIfAborted();
-    if (began.elapsedMs >= waitMs) {
-      const lock = locks.get(answer) ?? "";
+    const lock = locks.get(answer);
+    if (lock !== undefined && began.elapsedMs >= waitMs) {
       throw new BusyError("busy", `another transaction holds ${lock}, so this call has taken no lock`, { lock });
     }
   }
 }
 
-/** Returns the server's answer, unless that is a refusal. */
-async function ask(query: Query, statement: string): Promise<string> {
-  const answer = String((await query(statement))[0]?.answer || "outside");
+/** Returns the server's answer, unless that is a refusal, and the transaction's id if the statement has one. */
+async function ask(send: SendStatement, statement: string): Promise<[answer: string, id: unknown]> {
+  const [answer, id] = firstRow(await send(statement));
+  if (typeof answer !== "string") throw failure("invalid", "the function that sends statements must return their rows");
+  if (answer === "outside") throw outsideTransaction();
   const refusal = REFUSALS.get(answer);
   if (refusal) throw failure("invalid", refusal);
-  return answer;
+  return [answer, id];
 }
 
 /** The names by their keys, in the order in which all clients take them. */

@@ -1,8 +1,8 @@
-// What the fenced writes of docs/languages/node.md take for granted. scripts/testing/test-clients appends the first
+// What the fenced writes of the manual for Node take for granted. scripts/testing/test-clients appends the first
 // example to a copy of this file for each library. The argument is a store.
 
 import { readFileSync } from "node:fs";
-import { sql } from "drizzle-orm";
+import { sql as fragment } from "drizzle-orm";
 import { bigint, integer, pgTable } from "drizzle-orm/pg-core";
 
 export type Shop = { orders: { id: number; total: number } };
@@ -10,7 +10,7 @@ export type Shop = { orders: { id: number; total: number } };
 export const orders = pgTable("orders", {
   id: integer().primaryKey(),
   total: integer().notNull(),
-  fence: bigint({ mode: "bigint" }).notNull().default(sql`0`),
+  fence: bigint({ mode: "bigint" }).notNull().default(fragment`0`),
 });
 
 /** Blocks the event loop until the standard input ends. That has the new total, and for how long the clock then jumps. */

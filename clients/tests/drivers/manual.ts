@@ -11,7 +11,4 @@ declare function charge(account: string, order: string, options: { idempotencyKe
 declare function transfer(signal: AbortSignal): Promise<void>;
 declare function book(transaction: unknown, room: number): Promise<void>;
 declare const db: import("drizzle-orm/node-postgres").NodePgDatabase;
-declare const eq: typeof import("drizzle-orm").eq;
-declare const orders: typeof import("./manual-fenced.js").orders;
-declare const kysely: import("kysely").Kysely<import("./manual-fenced.js").Shop>;
 declare const server: import("node:http").Server;

@@ -1,9 +1,16 @@
 // The types of the calls that take work. The type check is the test.
 
 import { drizzle } from "drizzle-orm/node-postgres";
-import { Fencepost, type Lease, type LockOptions, transactionLock } from "fencepost";
+import { Fencepost, type Lease, type LockOptions, type TransactionOf, transactionLock } from "fencepost";
+import type { Knex } from "knex";
 import type { Kysely, Transaction } from "kysely";
 import type pg from "pg";
+import type { ITask } from "pg-promise";
+import type postgres from "postgres";
+import type { Sequelize, Transaction as SequelizeTransaction } from "sequelize";
+import type { DataSource, EntityManager } from "typeorm";
+import type { PrismaClient } from "./generated/prisma/client.js";
+import type { adapterFor } from "./manual-adapter.js";
 import { orders, type Shop } from "./manual-fenced.js";
 
 type Same<A, B> = [A, B] extends [B, A] ? true : false;
@@ -86,5 +93,39 @@ export async function checkFenced(locks: Fencepost, pool: pg.Pool, client: pg.Cl
   await transactionLock(kysely, "a");
   // @ts-expect-error a transaction is open
   await db.transaction((tx) => locks.fenced(tx, row, () => {}));
+  return same;
+}
+
+/** Unlike `Same`, it tells `any` from other types. */
+type Is<Db, Tx> = 0 extends 1 & TransactionOf<Db> ? false : Same<TransactionOf<Db>, Tx>;
+
+export const TRANSACTIONS: [
+  Is<Knex, Knex.Transaction>,
+  Is<DataSource, EntityManager>,
+  Is<EntityManager, EntityManager>,
+  Is<Sequelize, SequelizeTransaction>,
+  Is<postgres.Sql, postgres.TransactionSql>,
+  Is<ReturnType<typeof adapterFor>, ITask<object>>,
+] = [true, true, true, true, true, true];
+
+export async function checkLibraries(locks: Fencepost, prisma: PrismaClient, knex: Knex, source: DataSource) {
+  const row = { lock: "orders/1", table: "orders", key: { id: 1 } };
+  const order = await locks.fenced(prisma, row, { setup: (tx) => tx.$executeRaw`SET LOCAL ROLE shop` }, (tx) =>
+    tx.order.findFirst(),
+  );
+  const same: Same<typeof order, { id: number; total: number } | null> = true;
+
+  await prisma.$transaction((tx) => transactionLock(tx, "a"));
+  await knex.transaction((tx) => transactionLock(tx, "a"));
+  await source.transaction((tx) => transactionLock(tx, "a"));
+  await transactionLock(source.createQueryRunner(), "a");
+  await transactionLock({} as SequelizeTransaction, "a");
+  await transactionLock({} as postgres.TransactionSql, "a");
+  // @ts-expect-error no transaction is open
+  await transactionLock(prisma, "a");
+  // @ts-expect-error a transaction is open
+  await prisma.$transaction((tx) => locks.fenced(tx, row, () => {}));
+  // @ts-expect-error only a lease can stand in for the lock
+  await locks.fenced(knex, { table: "orders", key: { id: 1 } }, {}, () => {});
   return same;
 }

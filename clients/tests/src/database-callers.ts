@@ -5,12 +5,11 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import type { TestContext } from "node:test";
-import { sql as drizzleSql } from "drizzle-orm";
-import { drizzle } from "drizzle-orm/node-postgres";
 import { type BusyError, Fencepost, FencepostError, type Several, transactionLock } from "fencepost";
-import { CamelCasePlugin, CompiledQuery, Kysely, PostgresDialect } from "kysely";
-import pg from "pg";
+import type pg from "pg";
+import { connect, type LibraryName } from "./libraries.js";
 import type { Target } from "./protocol.js";
+import { eventually } from "./servers.js";
 
 export interface Step {
   sql?: string;
@@ -67,56 +66,22 @@ export interface Caller {
   lock(given: LockCase, held: string): Promise<Ending>;
 }
 
-type Send = (text: string) => Promise<{ rows: unknown[] }>;
-
-/** The same few things in each of Node's libraries. */
-interface Library {
-  db: unknown;
-  send(handle: unknown): Send;
-  transaction<T>(body: (tx: unknown) => Promise<T>): Promise<T>;
-}
-
-const LIBRARIES = {
-  pg: (pool: pg.Pool): Library => ({
-    db: pool,
-    send: (handle) => (text) => (handle as pg.PoolClient).query(text),
-    async transaction(body) {
-      const client = await pool.connect();
-      await client.query("BEGIN");
-      return body(client).finally(() => client.query("ROLLBACK").then(() => client.release()));
-    },
-  }),
-  Drizzle(pool: pg.Pool): Library {
-    const db = drizzle(pool);
-    const send = (handle: unknown) => (text: string) => (handle as typeof db).execute(drizzleSql.raw(text));
-    return { db, send, transaction: (body) => db.transaction(body) };
-  },
-  Kysely(pool: pg.Pool): Library {
-    pool.on("connect", (client) => client.on("error", () => {})); // as in the manual
-    const db = new Kysely({ dialect: new PostgresDialect({ pool }), plugins: [new CamelCasePlugin()] });
-    const send = (handle: unknown) => (text: string) => (handle as typeof db).executeQuery(CompiledQuery.raw(text));
-    return { db, send, transaction: (body) => db.transaction().execute(body) };
-  },
-};
-
 const OWN_ERROR = new Error("the work has failed");
 
-export function nodeCaller(test: TestContext, name: keyof typeof LIBRARIES, service: Target, url: string): Caller {
+export async function nodeCaller(test: TestContext, name: LibraryName, service: Target, url: string): Promise<Caller> {
   const locks = new Fencepost(service.url, { token: service.token });
-  // With a single connection, a leak hangs the next case. Many programs round bigints in this way.
-  const getTypeParser = (id: number) => (id === 20 ? Number : pg.types.getTypeParser(id));
-  const pool = new pg.Pool({ connectionString: url, max: 1, types: { getTypeParser } }).on("error", () => {});
-  test.after(() => pool.end());
-  const { db, send, transaction } = LIBRARIES[name](pool);
+  // With a single connection, a leak hangs the next case.
+  const { db, send, transaction, lockable, isConnected } = await connect(test, name, url, { max: 1 });
 
   return {
     async fenced({ rows, given, work }, stage) {
+      await eventually(isConnected); // the last case may have broken the connection
       const named = rows.map(({ missing_ok, ...row }) => ({ ...row, missingOk: missing_ok }));
       const run = async (tx: unknown, held: Several) => {
         held.signal.addEventListener("abort", stage.onLoss);
         for (const step of work) {
-          if (step.sql) await send(tx)(step.sql);
-          else if (step.swallow) await assert.rejects(send(tx)(step.swallow));
+          if (step.sql) await send(tx, step.sql);
+          else if (step.swallow) await assert.rejects(send(tx, step.swallow));
           else if (step.throw) throw OWN_ERROR;
           else await stage.take(step);
         }
@@ -124,7 +89,7 @@ export function nodeCaller(test: TestContext, name: keyof typeof LIBRARIES, serv
       };
       const call = (on: unknown) => locks.fenced(on as pg.Pool, named, { waitMs: 0, ttlMs: stage.ttlMs }, run);
       const callInside = async (tx: unknown) => {
-        await send(tx)("INSERT INTO ledger VALUES (2)");
+        await send(tx, "INSERT INTO ledger VALUES (2)");
         return call(tx);
       };
       return (given === "open_transaction" ? transaction(callInside) : call(db)).catch(endingOf);
@@ -132,10 +97,10 @@ export function nodeCaller(test: TestContext, name: keyof typeof LIBRARIES, serv
 
     async lock({ begin, names, wait_ms, namespace }, held) {
       const call = async (on: unknown) => {
-        if (begin?.includes("ISOLATION")) await send(on)(begin.replace("BEGIN", "SET TRANSACTION"));
-        const taking = transactionLock(on as pg.PoolClient, names, { waitMs: wait_ms, namespace });
+        if (begin?.includes("ISOLATION")) await send(on, begin.replace("BEGIN", "SET TRANSACTION"));
+        const taking = transactionLock(lockable(on), names, { waitMs: wait_ms, namespace });
         const ending = await taking.then(() => ({ code: "taken" }), endingOf);
-        return { ...ending, held: (await send(on)(held)).rows.map((row) => Object(row).key) };
+        return { ...ending, held: (await send(on, held)).map((row) => Object(row).key) };
       };
       return begin ? transaction(call) : call(db);
     },

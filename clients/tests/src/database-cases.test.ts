@@ -15,6 +15,7 @@ import {
   type LockCase,
   nodeCaller,
 } from "./database-callers.js";
+import { LIBRARY_NAMES } from "./libraries.js";
 import type { Target } from "./protocol.js";
 import { ask, eventually, type Server, Servers, who } from "./servers.js";
 
@@ -41,7 +42,7 @@ function java(program: string, layer: string, threads: string): string[] {
 }
 
 describe("the shared cases for databases", { concurrency: 3, timeout: 600_000 }, () => {
-  for (const library of ["pg", "Drizzle", "Kysely"] as const) {
+  for (const library of LIBRARY_NAMES) {
     it(`node: the shared cases hold with ${library}`, (test) =>
       runCases(test, (service, url) => nodeCaller(test, library, service, url)));
   }
@@ -55,7 +56,10 @@ describe("the shared cases for databases", { concurrency: 3, timeout: 600_000 },
   }
 });
 
-async function runCases(test: TestContext, start: (service: Target, url: string) => Caller): Promise<void> {
+async function runCases(
+  test: TestContext,
+  start: (service: Target, url: string) => Caller | Promise<Caller>,
+): Promise<void> {
   const servers = new Servers(test);
   const [redis, postgres] = await Promise.all([servers.redis(), servers.postgres()]);
   const service = await servers.service(`${redis.url}?fence=clock`);
@@ -64,10 +68,12 @@ async function runCases(test: TestContext, start: (service: Target, url: string)
   await other.query(CASES.schema.join(";"));
   for (const table of CASES.strict) await fenceTable(postgres.url, table);
   const line = await cuttable(test, postgres);
-  const caller = start(service, line.url);
+  const caller = await start(service, line.url);
 
   const world = { caller, service, other, cut: line.cut };
-  for (const given of CASES.fenced) await runFenced(given, world);
+  // An adapter is not bound to a connection, so nobody can pass it inside a transaction.
+  const applies = ({ given }: FencedCase) => given !== "open_transaction" || !test.name.endsWith("adapter");
+  for (const given of CASES.fenced.filter(applies)) await runFenced(given, world);
   await waitBehindPausedHolder(world);
   for (const given of CASES.transaction_locks) {
     if (given.other_holds) await other.query("SELECT pg_advisory_lock($1)", [given.other_holds]);

@@ -120,7 +120,7 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     const nested = () => locks.fenced(pool, ORDER, { waitMs: 300 }, noWork);
     const warned = once(process, "warning");
     await assert.rejects(locks.withLock(ORDER.lock, nested), { code: "busy" });
-    assert.match((await warned)[0].message, /remove the lock around it, or name all rows in one call/);
+    assert.match((await warned)[0].message, /as its option lease, or name all rows in one call/);
   });
 
   it("node: work that tries to end its transaction commits nothing, even if it goes on", async (test) => {

@@ -1,4 +1,4 @@
-// Runs the fenced writes of docs/languages/node.md and docs/languages/java.md as they are printed, with each library.
+// Runs the fenced writes of the pages for Node and Java as they are printed, with each library.
 
 import assert from "node:assert/strict";
 import { symlinkSync } from "node:fs";
@@ -6,6 +6,7 @@ import { describe, it, type TestContext } from "node:test";
 import { fenceTable } from "fencepost";
 import pg from "pg";
 import type { Language } from "./driver.js";
+import { withUserFirst } from "./libraries.js";
 import { Example } from "./manual.js";
 import { ask, eventually, Servers, who } from "./servers.js";
 
@@ -13,6 +14,11 @@ const RECIPES: Record<string, [Language, string]> = {
   pg: ["node", "pg"],
   Drizzle: ["node", "drizzle"],
   Kysely: ["node", "kysely"],
+  Prisma: ["node", "prisma"],
+  Knex: ["node", "knex"],
+  TypeORM: ["node", "typeorm"],
+  Sequelize: ["node", "sequelize"],
+  "postgres.js": ["node", "postgres-js"],
   JDBC: ["java", "fenced"],
   Spring: ["java", "spring"],
 };
@@ -80,7 +86,11 @@ async function setUp(test: TestContext, language: Language, name: string) {
   symlinkSync(`${process.env.FENCEPOST}`, `${servers.folder}/fencepost`);
   const forSpring = { CLASSPATH: "classes:lib/*:spring/*", FENCEPOST_STORE: store };
   const PATH = `${servers.folder}:${process.env.PATH}`;
-  const variables = { DATABASE_URL: url, PATH, ...(name === "spring" && forSpring) };
+  const variables = {
+    DATABASE_URL: language === "node" ? withUserFirst(url) : url,
+    PATH,
+    ...(name === "spring" && forSpring),
+  };
   return {
     start: () => new Example(test, language, name, { url: store }, variables),
     service: await servers.service(store),

@@ -1,0 +1,184 @@
+// The adapter for `pg`, and the parts of it that the libraries on top of `pg` share.
+
+import type { EventEmitter } from "node:events";
+import {
+  type Adapter,
+  type Admit,
+  firstRow,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  type LockTarget,
+  outsideTransaction,
+  type RunTransaction,
+  type SendStatement,
+  withMembers,
+} from "../adapter.js";
+import { failure } from "../errors.js";
+import { atEndOfLoan, workHasEnded } from "../loan.js";
+import { findServerError } from "../server-errors.js";
+import { IS_OUTSIDE } from "../sql.js";
+
+/** A connection of `pg`: a `Client`, or one from `pool.connect()`. */
+export interface PgConnection {
+  query(text: string, values?: unknown[]): Promise<{ rows: unknown[] }>;
+  escapeLiteral(text: string): string;
+}
+
+export interface PgClient extends PgConnection, EventEmitter {
+  readonly connectionParameters?: { query_timeout?: unknown };
+  readonly readyForQuery?: boolean;
+  readonly pipeline?: boolean;
+  getTransactionStatus?(): string | null;
+  end(): Promise<void>;
+}
+
+interface PgPool {
+  readonly waitingCount: number;
+  query: unknown;
+  connect(then: (error: unknown, client: PgClient, release: (discard: boolean) => void) => void): void;
+}
+
+/** A query that talks to the server by itself, such as one of `pg-cursor` or `pg-query-stream`. */
+interface Cursor {
+  /** `pg` calls it at the query's turn, and fails the query with any error that it returns. */
+  submit(): Error | undefined;
+  close?(then: () => void): void;
+  destroy?(): void;
+}
+
+/** The single connections on which a call is running. */
+const IN_USE = new WeakSet<object>();
+/** The clients that some work has got. Their transaction is open. */
+const LENT = new WeakSet<object>();
+
+export const pg: Library = {
+  adapterOf(db) {
+    if (LENT.has(db as object)) throw insideTransaction();
+    if (!isClient(db) && !isPool(db)) return undefined;
+    const adapter: Adapter = {
+      runTransaction(body, admit) {
+        return runScript((tx, send) => send("BEGIN").then(() => body(tx, send)), admit);
+      },
+      isExhausted: () => isPool(db) && db.waitingCount > 0,
+    };
+    const runScript: RunTransaction = (body, admit) =>
+      withClient(db, (client, send) => {
+        adapter.timeoutMs = timeoutOf(client);
+        return body(lendPg(client, admit), send);
+      });
+    adapter.runScript = runScript;
+    return adapter;
+  },
+
+  lockTargetOf(tx) {
+    if (isPool(tx)) throw outsideTransaction();
+    return isClient(tx) ? pgLockTarget(tx) : undefined;
+  },
+};
+
+/** `hasEnded` tells that the library has given the connection to somebody else. */
+export function pgLockTarget(client: PgClient, hasEnded = () => false): LockTarget {
+  const send: SendStatement = (text) => (hasEnded() ? Promise.reject(outsideTransaction()) : sendTo(client, text));
+  return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client) };
+}
+
+/** Returns the client for the work, which shows each statement to `admit`. */
+export function lendPg(client: PgClient, admit: Admit, isLent = () => true): PgClient {
+  const query = (...args: unknown[]) => {
+    try {
+      if (isLent()) admit(Object(args[0]).text ?? args[0]);
+    } catch (refusal) {
+      // Our caller may be another callback of pg, where an exception would end the process.
+      const callback = args.find((each) => typeof each === "function");
+      if (!callback) throw refusal;
+      return queueMicrotask(() => callback(refusal));
+    }
+    // A cursor that stayed open would hold up our next statement for ever, and so keep the lock.
+    if (Object(args[0]).submit) atEndOfLoan(admit, () => close(args[0] as Cursor));
+    return Reflect.apply(client.query, client, args);
+  };
+  const lent = withMembers(client, { query, release: refuseRelease, end: refuseRelease });
+  LENT.add(lent);
+  return lent;
+}
+
+export function refuseRelease(): never {
+  throw failure("invalid", "fenced still needs this connection, and gives it back by itself; remove the call");
+}
+
+export function isClient(db: unknown): db is PgClient {
+  return hasMethods<PgClient>(db, "query", "escapeLiteral");
+}
+
+export function timeoutOf(client: PgClient): number {
+  return Number(client.connectionParameters?.query_timeout) || Infinity;
+}
+
+export async function refuseOpenTransaction(send: SendStatement): Promise<void> {
+  const rows = await send(IS_OUTSIDE).catch((error) => (findServerError(error, "25P02") ? [] : Promise.reject(error)));
+  if (firstRow(rows)[0] !== true) throw insideTransaction();
+}
+
+/** Runs `use`, which begins a transaction, on a connection that has none. Commits if it returns. */
+async function withClient(
+  db: PgClient | PgPool,
+  use: (client: PgClient, send: SendStatement) => Promise<void>,
+): Promise<void> {
+  if (IN_USE.has(db)) throw insideTransaction();
+  // The first error names the reason, while later ones say only that the client is not queryable.
+  let breakage: unknown;
+  const note = (error: unknown) => {
+    breakage ??= error;
+  };
+  // An error event without a listener ends the process. The pool listens only to its idle connections, and the next
+  // event can come before a promise has settled.
+  const [client, release] = isPool(db)
+    ? await new Promise<[PgClient, (discard: boolean) => void]>((resolve, reject) => {
+        db.connect((error, client, release) => (error ? reject(error) : resolve([client.on("error", note), release])));
+      })
+    : [db.on("error", note)];
+  const send: SendStatement = (text) => (breakage ? Promise.reject(breakage) : sendTo(client, text));
+
+  IN_USE.add(client);
+  let isClean = false;
+  try {
+    if (statusOf(client) !== "I") await refuseOpenTransaction(send);
+    try {
+      await use(client, send);
+      if (breakage) throw breakage;
+      if (Object(await client.query("COMMIT")).command === "ROLLBACK") {
+        throw failure("aborted", "a statement on this client has failed after the work, so nothing was committed");
+      }
+      isClean = true;
+    } catch (error) {
+      // After `query_timeout`, a statement may still be running.
+      isClean = await send("ROLLBACK").then(Boolean, () => false);
+      throw error;
+    }
+  } finally {
+    IN_USE.delete(client);
+    client.off("error", note);
+    release?.(!isClean);
+  }
+}
+
+export async function sendTo(client: PgConnection, text: string): Promise<unknown[]> {
+  return [await client.query(text)].flat().flatMap((result) => result.rows);
+}
+
+/** The status is that of the last reply, so it says nothing while statements are under way. Older releases lack it. */
+function statusOf(client: PgClient): string | null | undefined {
+  return client.readyForQuery && !client.pipeline ? client.getTransactionStatus?.() : undefined;
+}
+
+function isPool(db: unknown): db is PgPool {
+  return hasMethods<PgPool>(db, "query", "connect") && "totalCount" in db;
+}
+
+function close(cursor: Cursor): void {
+  if (!cursor.destroy && !cursor.close) return; // it ends by itself
+  cursor.submit = workHasEnded; // it may still be waiting for its turn
+  if (cursor.destroy) cursor.destroy();
+  else cursor.close?.(() => {});
+}

@@ -1,0 +1,75 @@
+// The adapter for Sequelize. The work gets a view of a managed transaction, whose connection shows us each statement.
+
+import {
+  type Adapter,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  outsideTransaction,
+  withMembers,
+} from "../adapter.js";
+import { messageOf, warn } from "../errors.js";
+import { isClient, lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+
+interface Sequelize {
+  readonly connectionManager: { pool?: { waiting?: number } };
+  getDialect(): string;
+  transaction(body: (transaction: Transaction) => Promise<void>): Promise<void>;
+}
+
+interface Transaction {
+  readonly connection: PgClient;
+  readonly finished?: string;
+  readonly parent?: Transaction;
+  afterCommit(hook: Hook): void;
+}
+
+type Hook = (transaction: Transaction) => unknown;
+
+export const sequelize: Library = {
+  adapterOf(db) {
+    if (isTransaction(db)) throw insideTransaction();
+    if (!isSequelize(db)) return undefined;
+    const adapter: Adapter = {
+      writesUtc: true,
+      isExhausted: () => Boolean(db.connectionManager.pool?.waiting),
+      runTransaction: (body, admit) =>
+        db.transaction(async (transaction) => {
+          const client = transaction.connection;
+          adapter.timeoutMs = timeoutOf(client);
+          const lent = withMembers(transaction, {
+            connection: lendPg(client, admit),
+            commit: async () => admit("COMMIT"),
+            rollback: async () => admit("ROLLBACK"),
+            afterCommit: (hook: Hook) => transaction.afterCommit(warningOfFailure(hook)),
+          });
+          // After `Sequelize.useCLS`, queries find their transaction here.
+          const namespace = Object(db.constructor)._cls;
+          namespace?.set("transaction", lent);
+          await body(lent, (text) => sendTo(client, text)).finally(() => namespace?.set("transaction", transaction));
+        }),
+    };
+    return adapter;
+  },
+
+  lockTargetOf(tx) {
+    if (isSequelize(tx)) throw outsideTransaction();
+    return isTransaction(tx)
+      ? pgLockTarget(tx.connection, () => Boolean(tx.finished ?? tx.parent?.finished))
+      : undefined;
+  },
+};
+
+/** An error of the hook would look like a failed commit. */
+function warningOfFailure(hook: Hook): Hook {
+  return (transaction) =>
+    Promise.try(hook, transaction).catch((error) => warn(`an afterCommit hook has failed: ${messageOf(error)}`));
+}
+
+function isSequelize(db: unknown): db is Sequelize {
+  return hasMethods<Sequelize>(db, "getDialect", "transaction") && db.getDialect() === "postgres";
+}
+
+function isTransaction(tx: unknown): tx is Transaction {
+  return hasMethods<Transaction>(tx, "afterCommit") && isClient(tx.connection);
+}

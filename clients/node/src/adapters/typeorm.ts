@@ -1,0 +1,98 @@
+// The adapter for TypeORM. The work gets an entity manager without the query cache, on a view of our query runner.
+
+import {
+  type Adapter,
+  cachesAllQueries,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  outsideTransaction,
+  withMembers,
+} from "../adapter.js";
+import { messageOf, warn } from "../errors.js";
+import { lendPg, type PgClient, pgLockTarget, refuseRelease, sendTo, timeoutOf } from "./pg.js";
+
+interface DataSource {
+  readonly options: { type: string; cache?: boolean | { alwaysEnabled?: boolean } };
+  readonly driver: { master?: { waitingCount: number } };
+  readonly queryResultCache?: unknown;
+  createQueryRunner(): QueryRunner;
+  createEntityManager(runner: QueryRunner): Manager;
+}
+
+interface Manager {
+  readonly dataSource?: DataSource;
+  /** The name of `dataSource` before TypeORM 1.0. */
+  readonly connection: DataSource;
+  readonly queryRunner?: QueryRunner;
+  findOneBy: unknown;
+}
+
+interface QueryRunner {
+  readonly manager: Manager;
+  readonly isTransactionActive: boolean;
+  readonly isReleased: boolean;
+  connect(): Promise<PgClient>;
+  startTransaction(): Promise<void>;
+  commitTransaction(): Promise<void>;
+  rollbackTransaction(): Promise<void>;
+  release(): Promise<void>;
+}
+
+export const typeorm: Library = {
+  adapterOf(db) {
+    const { source, runner } = partsOf(db);
+    if (!source) return undefined;
+    if (runner?.isTransactionActive) throw insideTransaction();
+    const uncached = withMembers(source, { queryResultCache: undefined });
+    const adapter: Adapter = {
+      isExhausted: () => Boolean(source.driver.master?.waitingCount),
+      async runTransaction(body, admit) {
+        const runner = source.createQueryRunner();
+        const client = await runner.connect();
+        adapter.timeoutMs = timeoutOf(client);
+        const lent = lendPg(client, admit);
+        const members = { connect: async () => lent, release: refuseRelease, dataSource: uncached };
+        const manager = uncached.createEntityManager(withMembers(runner, members));
+        Object.assign(members, { manager });
+        uncached.createEntityManager(runner); // for subscribers, which may send statements at the commit too
+
+        let isChecked = false;
+        try {
+          await runner.startTransaction();
+          await body(manager, (text) => sendTo(client, text));
+          isChecked = true;
+          await runner.commitTransaction();
+        } catch (error) {
+          const isCommitted = isChecked && !runner.isTransactionActive;
+          if (isCommitted) return warn(`a subscriber has failed after the commit of fenced: ${messageOf(error)}`);
+          await runner.rollbackTransaction().catch(() => void client.on("error", () => {}).end());
+          throw error;
+        } finally {
+          await runner.release();
+        }
+      },
+    };
+    return adapter;
+  },
+
+  lockTargetOf(tx) {
+    const { source, runner } = partsOf(tx);
+    if (!source) return undefined;
+    if (!runner?.isTransactionActive) throw outsideTransaction();
+    if (source.queryResultCache && Object(source.options.cache).alwaysEnabled) {
+      throw cachesAllQueries("turn off the cache's `alwaysEnabled`");
+    }
+    return runner.connect().then((client) => pgLockTarget(client, () => runner.isReleased));
+  },
+};
+
+function partsOf(given: unknown): { source?: DataSource; runner?: QueryRunner | undefined } {
+  if (hasMethods<QueryRunner>(given, "startTransaction", "commitTransaction")) return partsOf(given.manager);
+  if (hasMethods<Manager>(given, "findOneBy")) {
+    return { ...partsOf(given.dataSource ?? given.connection), runner: given.queryRunner };
+  }
+  return hasMethods<DataSource>(given, "createQueryRunner") && given.options.type === "postgres"
+    ? { source: given }
+    : {};
+}

@@ -1,0 +1,1 @@
+// scripts/testing/test-clients appends the adapter of docs/languages/node-databases.md.

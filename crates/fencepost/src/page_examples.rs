@@ -13,7 +13,6 @@ pages! {
     AddingAStore = "../../../docs/contributing/adding-a-store.md";
     Advice = "../../../docs/reference/advice.md";
     Connecting = "../../../docs/operations/connecting.md";
-    Fenced = "../../../docs/guides/fence-a-resource.md";
     Library = "../../../docs/languages/rust.md";
     Patterns = "../../../docs/guides/patterns-without-a-lock.md";
     Primitives = "../../../docs/reference/primitives.md";

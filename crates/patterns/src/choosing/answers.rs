@@ -75,8 +75,8 @@ async fn settle(pool: &sqlx::PgPool) -> Result<(), Error> {
     by_hand: &[ByHand {
         language: "sql",
         text: "\
--- Takes the same lock for the name $1. Run it after BEGIN, and read only afterwards.
-SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || decode('00', 'hex') || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint);",
+-- Takes the same lock for the name $1. Run it after BEGIN, and read only afterwards. Prisma needs the cast to text.
+SELECT pg_advisory_xact_lock(('x' || encode(sha256('fencepost' || decode('00', 'hex') || convert_to($1, 'UTF8')), 'hex'))::bit(64)::bigint)::text;",
     }],
     still: &[
         "It does not exclude a lease with the same name, such as one taken by `fencepost run`, so all writers must \

@@ -5,27 +5,28 @@
 //!
 //! # Design
 //!
-//! **The clients carry the statements, and the database needs no routines for them.** So they work with the tables of
-//! every release, and a transaction lock needs no installation. Rejected: functions that `fence-table` installs. Each
-//! upgrade would need a migration, a view in another schema would have none, and a function with a safe `search_path`
-//! would impose it on the user's own triggers.
+//! **The steps of a fenced transaction are functions that come with a strict table,** so a language only has to send
+//! these three calls. Their sources are the files `fenced_*.sql` of the PostgreSQL store. Rejected: steps in each client,
+//! which need several requests for each row, and a copy of the logic for each language and driver.
 //!
-//! **They qualify every name,** since they run with the user's `search_path`, where another role may have created a
-//! function or an operator that fits better. Only a row's key is compared as in the user's own queries, so that a type
-//! such as `citext` keeps its operator.
+//! **The clients carry the statements of a transaction lock,** so that it needs no installation.
+//!
+//! **The statements qualify every name,** since they run with the user's `search_path`, where another role may have
+//! created a function or an operator that fits better. Only our functions are looked up in the same way as the table,
+//! and a role that could put its own before them could do the same with the table.
 
 /// A shared statement.
 #[derive(Clone, Copy, Debug)]
 pub struct Statement(&'static str);
 
-/// Declares a lease for the advance, and returns the statements for one row.
-pub const PREPARE: Statement = Statement(include_str!("postgres/prepare.sql"));
-/// Declares the leases of the work.
+/// Gives the named rows their fences.
+pub const ADVANCE_ROWS: Statement = Statement(include_str!("postgres/advance_rows.sql"));
+/// Declares the leases of the work, and guards its commit.
+pub const BEGIN_WORK: Statement = Statement(include_str!("postgres/begin_work.sql"));
+/// Checks the named rows, and lets the work commit.
+pub const CHECK_ROWS: Statement = Statement(include_str!("postgres/check_rows.sql"));
+/// Sets the text that the triggers read, for a bypass and to return from one.
 pub const DECLARE: Statement = Statement(include_str!("postgres/declare.sql"));
-/// Keeps the work from committing.
-pub const FORBID_COMMIT: Statement = Statement(include_str!("postgres/forbid_commit.sql"));
-/// Lifts that ban, and fails unless the transaction can commit.
-pub const ALLOW_COMMIT: Statement = Statement(include_str!("postgres/allow_commit.sql"));
 /// Returns whether no transaction was open.
 pub const IS_OUTSIDE: Statement = Statement(include_str!("postgres/is_outside.sql"));
 /// The branches of a `CASE` that refuse a transaction lock.

@@ -1,7 +1,7 @@
 //! The text by which a transaction shows its leases to the triggers of strict tables.
 //!
-//! The clients set it themselves, since the routines `fencepost_advance` and `fencepost_add_fence` may be in a schema that
-//! the connection does not search, or missing beside older strict tables. Those routines build the same text.
+//! On MySQL, the clients set it themselves, since the routines `fencepost_advance` and `fencepost_add_fence` may be missing
+//! beside older strict tables. Those routines build the same text.
 
 /// What the transaction does to its rows.
 #[derive(Clone, Copy, Debug)]

@@ -6,13 +6,16 @@
 -- needs another request, and logs each timeout as an error.
 DO $$
 DECLARE
-    keys    pg_catalog.text := pg_catalog.current_setting('fencepost.keys', true);
     wanted  bigint;
     usual   pg_catalog.text;
     left_ms bigint;
 BEGIN
+    -- After a refusal, and outside a transaction, there is nothing to take.
+    IF (pg_catalog.current_setting('fencepost.answer', true) OPERATOR(pg_catalog.=) 'later') IS NOT TRUE THEN
+        RETURN;
+    END IF;
     -- PL/pgSQL plans an expression at its first use, so keep all that a free lock does not need below CONTINUE.
-    FOREACH wanted IN ARRAY CAST(CASE WHEN keys OPERATOR(pg_catalog.<>) '' THEN keys ELSE '{}' END AS bigint[]) LOOP
+    FOREACH wanted IN ARRAY CAST(pg_catalog.current_setting('fencepost.keys') AS bigint[]) LOOP
         CONTINUE WHEN pg_catalog.pg_try_advisory_xact_lock(wanted);
         usual := pg_catalog.current_setting('statement_timeout');
         left_ms := pg_catalog.ceil(1000::float OPERATOR(pg_catalog.*) pg_catalog.date_part('epoch',
@@ -27,6 +30,7 @@ BEGIN
         PERFORM pg_catalog.pg_advisory_xact_lock(wanted);
         PERFORM pg_catalog.set_config('lock_timeout', usual, true);
     END LOOP;
+    usual := pg_catalog.set_config('fencepost.answer', 'taken', true);
 EXCEPTION WHEN lock_not_available THEN
     PERFORM pg_catalog.set_config('fencepost.answer', wanted::pg_catalog.text, true);
 END $$

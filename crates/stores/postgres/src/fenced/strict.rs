@@ -124,12 +124,20 @@ impl StrictTable {
             is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
             relatives = FIND_RELATIVES,
             functions = include_str!("../sql/strict_functions.sql"),
+            fenced_functions = format_args!(
+                include_str!("../sql/strict_fenced_functions.sql"),
+                schemas = self.find_schemas("target"),
+                advance = include_str!("../sql/fenced_advance.sql"),
+                begin = include_str!("../sql/fenced_begin.sql"),
+                check = include_str!("../sql/fenced_check.sql"),
+                rows = include_str!("../sql/fenced_rows.sql"),
+            ),
             owners = include_str!("../sql/strict_owners.sql"),
             trigger = format_args!(
                 include_str!("../sql/strict_trigger.sql"),
                 earlier_fences = include_str!("../sql/strict_earlier_fences.sql"),
             ),
-            warnings = find_warnings("target"),
+            warnings = self.find_warnings("target"),
         ))]
     }
 
@@ -162,7 +170,7 @@ impl StrictTable {
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let target = format!("pg_catalog.to_regclass({})", literal(&self.table));
-        let query = find_warnings(&target);
+        let query = self.find_warnings(&target);
         let warnings = run(&url, |session| async move {
             let warnings = session.query_text(&query, &[]).await?;
             session.script(&self.install_statements().join(";\n")).await.map(|()| warnings)
@@ -213,11 +221,23 @@ impl StrictTable {
         let parts = lock.parts(literal, |column| format!("{row}.{}::text", quoted(column)));
         format!("(({}) COLLATE \"C\")", parts.join(" || "))
     }
-}
 
-/// Takes an SQL expression for the table's id.
-fn find_warnings(target: &str) -> String {
-    format!(include_str!("../sql/strict_warnings.sql"), target = target)
+    /// Takes an SQL expression for the table's id.
+    fn find_warnings(&self, target: &str) -> String {
+        // The catalog stores the text of a trigger's condition as a list of bytes.
+        let advancing: Vec<_> = "fencepost.advancing".bytes().map(|byte| byte.to_string()).collect();
+        format!(
+            include_str!("../sql/strict_warnings.sql"),
+            target = target,
+            schemas = self.find_schemas(target),
+            advancing = advancing.join(" "),
+        )
+    }
+
+    /// Takes an SQL expression for the table's id.
+    fn find_schemas(&self, target: &str) -> String {
+        format!(include_str!("../sql/strict_schemas.sql"), target = target, column = literal(&self.column))
+    }
 }
 
 async fn run<T, F>(url: &StoreUrl, work: impl FnOnce(Session) -> F) -> Result<T, Error>

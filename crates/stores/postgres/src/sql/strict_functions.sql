@@ -6,9 +6,8 @@
     -- The setting names its transaction, so a value that somebody sets for a whole session does not count.
     -- With several leases, the first FENCE is the word `several`, which tables of 0.1.2 reject.
     --
-    -- A client calls `recheck` from a cursor WITH HOLD, whose query runs during the commit. So the triggers check the rows
-    -- that a transaction has only read, also if the program commits by itself. Its statement needs the caller's
-    -- permissions and search_path, so this function qualifies its names instead of setting a path.
+    -- Only Python hosts of 0.2.0 call `recheck`, and without it they would silently lose their commit guard during a rollout.
+    -- Its statement needs the caller's permissions and search_path, so it qualifies its names instead of setting a path.
     SELECT array_agg(format('CREATE OR REPLACE FUNCTION %s.fencepost_%s(%s) RETURNS void LANGUAGE plpgsql %s AS %L',
         home, routine, parameters, 'SET ' || setting, source))
     INTO routines

@@ -75,6 +75,14 @@ BEGIN
                 ELSE 'add one, so that the fence of a deleted row can be kept' END;
     END IF;
 
+    -- Only a key WITHOUT OVERLAPS is an exclusion constraint too. strict_warnings.sql reports it for an existing table.
+    IF installed IS NULL AND EXISTS (SELECT FROM pg_index WHERE indrelid = target AND indisprimary AND indisexclusion) THEN
+        RAISE invalid_table_definition
+            USING MESSAGE = format('%s is not fenced: its key is WITHOUT OVERLAPS, so a stale holder could insert a deleted row '
+                'again with another period', target),
+            HINT = 'use transaction locks for this table, or name a row of a strict table to which these rows belong';
+    END IF;
+
     IF {keeps_lock} THEN
 {kept_lock}    END IF;
     SELECT wanted INTO missing FROM unnest(lock_columns) AS wanted
@@ -116,6 +124,7 @@ BEGIN
     );
 
 {functions}
+{fenced_functions}
     IF
 {is_up_to_date}    THEN
         PERFORM set_config('search_path', usual_path, true);
@@ -171,6 +180,8 @@ BEGIN
     END IF;
 
     IF routines IS NOT NULL THEN
+        -- The installation of another table may be creating the same functions.
+        PERFORM pg_advisory_xact_lock(hashtextextended('fencepost functions', 0));
         EXECUTE array_to_string(routines, ';');
     END IF;
 

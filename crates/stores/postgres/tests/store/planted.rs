@@ -247,6 +247,7 @@ async fn a_strict_table_adopts_nothing_of_anothers() {
         "FUNCTION fencepost_deleted_accounts() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN END'",
         "FUNCTION fencepost_bypass_fence() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
         "FUNCTION fencepost_add_fence(text, int) RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
+        "FUNCTION fencepost_check_rows(text) RETURNS text LANGUAGE plpgsql AS 'BEGIN END'",
         "TABLE fencepost_deleted_accounts (key_1 int PRIMARY KEY, fence bigint, deleted_at timestamptz)",
     ] {
         let refusal = install_after("mallory", object).expect_err(object);
@@ -359,21 +360,24 @@ async fn the_shared_statements_run_nothing_of_anothers() {
 
     let client = super::connected(&server.url("app")).await;
     client.batch_execute("BEGIN; SET LOCAL statement_timeout = '1min'").await.unwrap();
-    let given = r#"{"declaration": ":7:advance\na\t7", "table": "accounts", "column": "fence", "key": ["id"],
-        "marker": "$%s", "wait": "1min", "work": ""}"#;
-    let plan = client.query_one(shared!("prepare"), &[&given]).await.unwrap();
-    for statement in ["advance", "touch", "read"] {
-        assert_eq!(client.execute(plan.get::<_, &str>(statement), &[&1_i16]).await.unwrap(), 1);
-    }
+    let given = r#"{"rows": [{"lock": "a", "fence": 7, "table": "accounts", "key": {"id": [1, 1]}, "expect": "each"}],
+        "wait_ms": 60000, "on_commit": "check"}"#;
+    let call = async |statement: &str, argument: &str| -> Option<String> {
+        client.query_one(&statement.replace("{schema}", ""), &[&argument]).await.unwrap().get(0)
+    };
+    let advanced = call(shared!("advance_rows"), given).await.unwrap();
+    call(shared!("begin_work"), &advanced).await;
+    assert_eq!(call(shared!("check_rows"), &advanced).await, None);
+    call(shared!("begin_work"), &advanced).await; // the commit runs this guard
     client.execute(shared!("declare"), &[&":7:write\na\t7"]).await.unwrap();
 
     let with_refusal = |text: &str| text.replace("{refusal}", shared!("lock_refusal"));
     client.execute(&with_refusal(shared!("lock_try")), &[&3_i64]).await.unwrap();
     client.execute(&with_refusal(shared!("lock_arguments")), &[&"500 ms", &"{1,2}"]).await.unwrap();
-    for text in [shared!("is_outside"), shared!("forbid_commit"), shared!("allow_commit"), shared!("lock_wait")] {
+    for text in [shared!("is_outside"), shared!("lock_wait")] {
         client.batch_execute(text).await.unwrap();
     }
-    assert_eq!(client.query_one(shared!("lock_answer"), &[]).await.unwrap().get::<_, &str>(0), "2");
+    assert_eq!(client.query_one(shared!("lock_answer"), &[&"{1,2}"]).await.unwrap().get::<_, &str>(0), "2");
     client.batch_execute("COMMIT").await.unwrap();
     assert_eq!(ran(&server, "app"), "");
 }

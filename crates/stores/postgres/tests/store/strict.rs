@@ -1,5 +1,6 @@
 //! Tables that check every write against the fence of its transaction.
 
+mod functions;
 mod games;
 mod installing;
 mod kinds;

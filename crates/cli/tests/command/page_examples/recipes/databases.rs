@@ -1,4 +1,4 @@
-//! The recipes that run PostgreSQL's own programs: the nightly backup, and the script that writes to a strict table.
+//! The recipes that run PostgreSQL's own programs: the nightly backup, and the scripts that write under a fence.
 
 use std::{fs, process::Command};
 
@@ -56,6 +56,47 @@ fn the_script_for_a_strict_table_succeeds_only_if_the_order_is_settled() {
     assert_eq!(settle("6").with_code(0).stdout, "settled\n");
     assert_eq!(state(), "settled");
     assert_eq!(settle("7").with_code(0).stdout, "");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_script_for_other_drivers_commits_no_refund_that_rests_on_a_stale_read() {
+    let (server, world) = (shop(), World::new());
+    let script = block_with("guides/fence-a-resource.md", "fencepost_advance_rows");
+    fs::write(world.directory.path().join("refund.sql"), script).unwrap();
+    // An insert waits after its read, for as long as the gate is closed.
+    server.sql(
+        "shop",
+        "UPDATE orders SET state = 'settled'; CREATE TABLE refunds (id bigint PRIMARY KEY); CREATE TABLE closed_gate (); \
+         CREATE FUNCTION pass() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN \
+         WHILE EXISTS (TABLE closed_gate) LOOP PERFORM pg_sleep(0.02); END LOOP; RETURN NEW; END $$; \
+         CREATE TRIGGER pass BEFORE INSERT ON refunds FOR EACH ROW EXECUTE FUNCTION pass()",
+    );
+    world.finish(&["--store", &server.url("shop"), "fence-table", "--strict", "orders"]).with_code(0);
+    let refund = |fence: &str| {
+        let mut psql = client(&world, &server, "exec psql -qAtX -v VERBOSITY=sqlstate -f refund.sql shop");
+        Running::of(psql.env("FENCEPOST_FENCE", fence))
+    };
+    let paused = |fence| {
+        server.sql("shop", "INSERT INTO closed_gate DEFAULT VALUES");
+        let running = refund(fence);
+        server.wait_for("SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep')");
+        running
+    };
+    let open_gate = || server.sql("shop", "DELETE FROM closed_gate");
+
+    let mut late = paused("5");
+    server.sql("shop", "SELECT fencepost_advance('settle', 6); UPDATE orders SET fence = fence");
+    open_gate();
+    late.error_with("FP002");
+    late.ended().with_code(3);
+
+    let killed = paused("7");
+    killed.signal(Signal::KILL);
+    open_gate();
+    assert_eq!(refund("8").ended().with_code(0).stdout.trim(), "1001", "neither earlier run has refunded");
+    assert_eq!(refund("9").ended().with_code(0).stdout.trim(), "");
+    refund("8").ended().with_code(3);
 }
 
 /// A server with the database and the order of the examples.

@@ -2,7 +2,7 @@
 
 use fencepost_core::url::StoreUrl;
 use fencepost_postgres::fenced::FencedTable;
-use fencepost_servers::PostgresServer;
+use fencepost_servers::{ClientLog, PostgresServer};
 
 use super::{BASIC, ORDERS, connected};
 
@@ -19,7 +19,11 @@ const INSTALLED: &str = "\
 #[ignore = "needs PostgreSQL"]
 async fn installing_a_table_that_is_up_to_date_takes_no_lock_on_it() {
     let server = PostgresServer::start();
-    let children = format!("{ORDERS}; CREATE TABLE child () INHERITS (orders)");
+    let children = format!(
+        "{ORDERS}; CREATE TABLE child () INHERITS (orders); CREATE VIEW shown AS TABLE orders; \
+         CREATE TRIGGER own BEFORE UPDATE ON orders FOR EACH ROW WHEN (OLD.id > 0) \
+         EXECUTE FUNCTION suppress_redundant_updates_trigger()"
+    );
     let times = "CREATE TABLE orders (id timestamptz, part int, PRIMARY KEY (part, id))";
     for (database, schema) in [("children", &*children), ("partitions", PARTITIONS), ("times", times)] {
         server.sql("postgres", &format!("CREATE DATABASE {database}"));
@@ -60,6 +64,9 @@ async fn installing_again_repairs_each_kind_of_damage() {
         "DROP TABLE fencepost_former_orders",
         "DROP FUNCTION fencepost_add_fence",
         "DROP FUNCTION fencepost_recheck",
+        "DROP FUNCTION fencepost_visit_rows",
+        "ALTER FUNCTION fencepost_check_rows SECURITY DEFINER",
+        "ALTER FUNCTION fencepost_advance_rows RESET search_path",
         "ALTER FUNCTION fencepost_set_fence RESET search_path",
         "ALTER FUNCTION fencepost_deleted_orders SECURITY INVOKER",
         "ALTER FUNCTION fencepost_deleted_orders RESET search_path",
@@ -99,4 +106,45 @@ async fn installing_again_keeps_any_declared_lock() {
     assert!(error.to_string().contains("does not exist"), "{error}");
     server.sql("postgres", r#"ALTER TABLE accounts RENAME day TO "a ""b""' || c""#);
     assert_eq!(installed(table.without_lock().install_statements()).await, undeclared);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn two_tables_can_get_their_shared_functions_at_the_same_time() {
+    let server = PostgresServer::start();
+    server.sql("postgres", &format!("{ORDERS}; CREATE TABLE items (id int PRIMARY KEY)"));
+    let install = |table| FencedTable::new(table).unwrap().strict().install_statements().join(";");
+    let (first, second) = (connected(&server.url("postgres")).await, connected(&server.url("postgres")).await);
+
+    first.batch_execute(&format!("BEGIN; {}", install("orders"))).await.unwrap();
+    let commit = async {
+        while first.query("SELECT FROM pg_locks WHERE NOT granted", &[]).await.unwrap().is_empty() {}
+        first.batch_execute("COMMIT").await.unwrap();
+    };
+    let items = install("items");
+    tokio::join!(second.batch_execute(&items), commit).0.unwrap();
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_temporal_key_is_refused_unless_its_table_is_strict_already() {
+    let server = PostgresServer::start();
+    // PostgreSQL has such keys from version 18 on. On an older server, the key only gets their mark in the catalog.
+    let orders = if server.value("postgres", "SELECT current_setting('server_version_num')::int >= 180000") == "t" {
+        "CREATE TABLE orders (id int4range, valid daterange, PRIMARY KEY (id, valid WITHOUT OVERLAPS))"
+    } else {
+        "CREATE TABLE orders (id int PRIMARY KEY); UPDATE pg_index SET indisexclusion = true WHERE indrelid = 'orders'::regclass"
+    };
+    server.sql("postgres", orders);
+    let table = FencedTable::new("orders").unwrap().strict();
+    let url = StoreUrl::parse(&format!("{}?timeout=1m", server.url("postgres"))).unwrap();
+
+    let refusal = table.install(url.clone()).await.unwrap_err().to_string();
+    assert!(refusal.contains("is not fenced: its key is WITHOUT OVERLAPS"), "{refusal}");
+
+    server.sql("postgres", include_str!("../strict_0_2_0.sql"));
+    let log = ClientLog::begin();
+    table.install(url).await.unwrap();
+    assert!(log.text().contains("the primary key is WITHOUT OVERLAPS"), "{}", log.text());
+    server.sql("postgres", "SELECT 'fencepost_advance_rows'::regproc");
 }

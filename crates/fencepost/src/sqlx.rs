@@ -28,7 +28,6 @@
 //! }
 //! ```
 
-mod advance;
 mod checkout;
 mod database;
 mod error;
@@ -41,7 +40,14 @@ mod row;
 mod run_fenced;
 #[cfg(feature = "sqlx-postgres")]
 mod transaction_lock;
+mod tries;
+mod turns;
 
 #[cfg(feature = "sqlx-postgres")]
 pub use self::transaction_lock::{transaction_lock, transaction_lock_in};
-pub use self::{database::Database, error::Error, fenced::fenced, row::Row};
+pub use self::{
+    database::Database,
+    error::Error,
+    fenced::{fenced, fenced_with},
+    row::Row,
+};

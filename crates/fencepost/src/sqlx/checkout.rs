@@ -2,12 +2,10 @@
 //!
 //! # Design
 //!
-//! **A connection is closed if a drop may have left it in a state that `sqlx` does not know.** That happens in two ways.
-//! After a drop during `BEGIN`, `sqlx` sends no rollback, so the statements of the connection's next user would seem to
-//! succeed and never commit. And on MySQL, `sqlx` forgets how much of a reply it has read, so the pool's own check of the
-//! connection can wait for ever. The server rolls back the transaction of a closed connection. Rejected: finishing the
-//! call in a task of its own, since the work borrows from its caller; testing the connection with a timeout, since a
-//! confused connection can pass the test by reading an earlier reply.
+//! **On MySQL, the connection of a dropped call is closed,** because `sqlx` forgets how much of a reply it has read, and
+//! the pool's own check of the connection can then wait for ever. The server rolls back the transaction of a closed
+//! connection. Rejected: finishing the call in a task of its own, since the work borrows from its caller; testing the
+//! connection with a timeout, since a confused connection can pass the test by reading an earlier reply.
 //!
 //! **On MySQL, a statement that still runs is ended with `KILL`.** The server doesn't notice a closed connection while it
 //! waits for a row, so each dropped call would leave a session behind that the pool no longer counts. The connection
@@ -20,10 +18,13 @@ use fencepost_core::{
     clock::{BootClock, within},
     task,
 };
-use sqlx::{Connection, Error, Pool, Transaction, pool::PoolConnection};
+use sqlx::{Connection, Error, Pool, pool::PoolConnection};
 use tokio::runtime::Handle;
 
-use super::{Database, database::Part};
+use super::{
+    Database,
+    database::{Begun, Call, NotBegun},
+};
 use crate::store::BoxFuture;
 
 /// Most statements end within this time, which saves the connection for the `KILL`.
@@ -40,8 +41,6 @@ pub(super) struct Checkout<DB: Database> {
     connection: Option<PoolConnection<DB>>,
     /// Whether the pool may have the connection back if the caller is dropped now.
     is_reusable: bool,
-    /// Whether `BEGIN` has failed, perhaps inside a transaction that `sqlx` does not know and so would never end.
-    has_unknown_transaction: bool,
     /// The statement that ends this connection's session.
     kill: Option<String>,
 }
@@ -49,35 +48,25 @@ pub(super) struct Checkout<DB: Database> {
 impl<DB: Database> Checkout<DB> {
     pub(super) async fn acquire(pool: &Pool<DB>) -> Result<Self, Error> {
         let connection = Some(pool.acquire().await?);
-        Ok(Self {
-            pool: pool.clone(),
-            connection,
-            is_reusable: DB::SURVIVES_DROPS,
-            has_unknown_transaction: false,
-            kill: None,
-        })
+        Ok(Self { pool: pool.clone(), connection, is_reusable: DB::SURVIVES_DROPS, kill: None })
     }
 
     pub(super) fn connection(&mut self) -> &mut DB::Connection {
         present(&mut self.connection)
     }
 
-    /// Begins a transaction that sees the newest version of each row that it locks.
-    pub(super) async fn begin(&mut self) -> Result<Transaction<'_, DB>, Error> {
-        self.is_reusable = false;
-        let begun = begin::<DB>(present(&mut self.connection)).await;
-        self.has_unknown_transaction = begun.is_err();
-        let mut transaction = begun?;
-        self.is_reusable = DB::SURVIVES_DROPS;
-
-        // Outside a transaction, a proxy can run each statement in another session.
-        self.kill = DB::kill_statement(&mut transaction).await?;
-        Ok(transaction)
+    /// Advances the rows, and begins the transaction of the work.
+    pub(super) async fn begin<'c>(
+        &'c mut self,
+        call: &'c Call<'_, DB>,
+        wait: Duration,
+    ) -> Result<Begun<'c, DB>, NotBegun> {
+        DB::begin(present(&mut self.connection), call, wait, &mut self.kill).await
     }
 
     /// Returns the connection to the pool.
     pub(super) fn release(mut self) {
-        self.is_reusable = !self.has_unknown_transaction;
+        self.is_reusable = true;
     }
 }
 
@@ -127,7 +116,7 @@ fn run_outside<DB: Database>(pool: &Pool<DB>, statement: String) -> BoxFuture<'s
     Box::pin(async move {
         let connecting: BoxFuture<'_, _> = Box::pin(DB::Connection::connect_with(&options));
         let mut connection = connecting.await?;
-        let outcome = DB::run(&mut connection, vec![Part::Sql(statement)]).await;
+        let outcome = DB::run_text(&mut connection, statement).await;
         let closing: BoxFuture<'_, _> = Box::pin(connection.close());
         let _ = closing.await; // only the statement matters
         outcome.map(drop)
@@ -136,9 +125,4 @@ fn run_outside<DB: Database>(pool: &Pool<DB>, statement: String) -> BoxFuture<'s
 
 fn ping<DB: Database>(connection: &mut DB::Connection) -> BoxFuture<'_, Result<(), Error>> {
     Box::pin(connection.ping())
-}
-
-/// The box hides the type of the future. With `sqlx` 0.9, the compiler could not prove otherwise that `fenced` is `Send`.
-fn begin<DB: Database>(connection: &mut DB::Connection) -> BoxFuture<'_, Result<Transaction<'_, DB>, Error>> {
-    Box::pin(connection.begin_with(DB::begin_statement()))
 }

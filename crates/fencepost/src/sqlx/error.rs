@@ -57,6 +57,7 @@ impl From<sqlx::Error> for Error {
         match reply.code().as_deref().unwrap_or_default() {
             "FP002" | "45FP2" => Error::Stale(reply.message().to_owned()),
             "FP011" | "45FP5" => Error::WrongLock(reply.message().to_owned()),
+            "FP016" => Error::Aborted,
             _ => Error::Database(error),
         }
     }

@@ -16,11 +16,11 @@ use sqlx::Pool;
 
 use super::{
     Database, Error, Row,
-    advance::{Begun, Tries},
     checkout::Checkout,
-    database::State,
+    database::{Begun, Call, State, Statement},
     error::is_disconnect,
-    row::{self, Advanced},
+    tries::Tries,
+    turns,
 };
 
 /// Runs `work` in a transaction that commits only if no newer lock holder has reached any of its rows.
@@ -43,10 +43,16 @@ use super::{
 /// be missing or new, or a view or a column grant may hide who wrote it. `fenced` then renews the lease instead, since
 /// no newer holder can exist while the store still has this one.
 ///
+/// # Calls under one lease
+///
+/// Calls that overlap under one lease have the same fence, so the table cannot tell them apart. They therefore take
+/// turns, and a call inside the work of another is refused if it has the same lease and pool. On MySQL, only the calls
+/// of one process take turns.
+///
 /// # Row-level security
 ///
-/// The rows get their fences before the work begins. So if row-level security needs a tenant or a role, set it on the
-/// connection and not inside the work, or `fenced` cannot see the rows. The same goes for `search_path`.
+/// The rows get their fences in a transaction of their own, before the work begins. So if they are visible only with a
+/// tenant, a role or a `search_path`, set that with [`fenced_with`].
 ///
 /// # Waiting for a paused holder
 ///
@@ -79,111 +85,108 @@ pub async fn fenced<DB: Database, T, E: From<Error>>(
     rows: &[Row<'_, DB>],
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
-    let mut tries = Tries::new(rows)?;
-    let mut checkout;
-    let begun = loop {
-        rows.iter().try_for_each(Row::check)?;
-        checkout = Checkout::acquire(pool).await.map_err(Error::from)?;
-        let error = match tries.advance(&mut checkout).await {
-            Ok(begun) => break begun,
-            Err(error) => error,
-        };
-        checkout.release();
-        tries.pause_after(error, pool).await?;
-    };
-
-    let outcome = run_work(begun, rows, work).await;
-    checkout.release();
-    let (failure, advanced) = match outcome {
-        Outcome::Final(result) => return result,
-        Outcome::RolledBack(failure, advanced) => (failure, advanced),
-    };
-
-    // A late holder can fail in many ways: by a conflict with its snapshot, a constraint, or a row that is gone.
-    let Ok(mut checkout) = Checkout::acquire(pool).await else { return Err(failure) };
-    let cause = find_cause(&mut checkout, rows, &advanced).await;
-    checkout.release();
-    match cause {
-        Err(cause @ (Error::Stale(_) | Error::WrongLock(_) | Error::Invalid(_))) => Err(cause.into()),
-        _ => Err(failure),
-    }
+    run(pool, Call { rows, setup: None, shares_lease: true }, work).await
 }
 
-/// How the transaction of the work has ended.
-enum Outcome<DB: Database, T, E> {
-    /// It is committed, or may be.
-    Final(Result<T, E>),
-    /// Nothing is committed, perhaps because the holder was late.
-    RolledBack(E, Vec<Advanced<DB>>),
+/// Like [`fenced`](fenced()), but runs the statement that `setup` returns first in each of its transactions.
+///
+/// Use it to set a tenant, a role or a `search_path` for just that transaction. A setting on the connection would reach
+/// other tenants' calls behind a pooler, and one inside the work comes too late for the advance.
+///
+/// ```no_run
+/// use fencepost::{Correctness, Lease, sqlx::{Error, Row, fenced_with}};
+///
+/// async fn ship(pool: &sqlx::PgPool, lease: &Lease<Correctness>, tenant: &str) -> Result<(), Error> {
+///     let setup = || sqlx::query("SELECT set_config('app.tenant', $1, true)").bind(tenant);
+///     fenced_with(pool, &[Row::new(lease, "orders").key("id", 42)], setup, async |db| {
+///         sqlx::query("UPDATE orders SET state = 'shipped' WHERE id = 42").execute(db).await?;
+///         Ok(())
+///     })
+///     .await
+/// }
+/// ```
+///
+/// # Errors
+/// The same as for [`fenced`](fenced()).
+///
+/// # Cancel safety
+/// The same as for [`fenced`](fenced()).
+pub async fn fenced_with<DB: Database, T, E: From<Error>>(
+    pool: &Pool<DB>,
+    rows: &[Row<'_, DB>],
+    setup: impl Fn() -> Statement<DB> + Sync,
+    work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+) -> Result<T, E> {
+    run(pool, Call { rows, setup: Some(&setup), shares_lease: true }, work).await
+}
+
+pub(super) async fn run<DB: Database, T, E: From<Error>>(
+    pool: &Pool<DB>,
+    call: Call<'_, DB>,
+    work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+) -> Result<T, E> {
+    if call.rows.is_empty() {
+        let refusal = "`fenced` was called with no rows; name at least the one that the lock protects";
+        return Err(Error::Invalid(refusal.to_owned()).into());
+    }
+    let turn = turns::take(pool, &call).await?;
+
+    let mut tries = Tries::new();
+    let mut checkout;
+    let begun = loop {
+        call.rows.iter().try_for_each(Row::check)?;
+        checkout = Checkout::acquire(pool).await.map_err(Error::from)?;
+        let failure = match checkout.begin(&call, tries.wait).await {
+            Ok(begun) => break begun,
+            Err(failure) => failure,
+        };
+        checkout.release();
+        tries.pause_after(failure, pool).await?;
+    };
+
+    let outcome = turn.run(run_work(begun, &call, work)).await;
+    checkout.release();
+    outcome
 }
 
 async fn run_work<DB: Database, T, E: From<Error>>(
     begun: Begun<'_, DB>,
-    rows: &[Row<'_, DB>],
+    call: &Call<'_, DB>,
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
-) -> Outcome<DB, T, E> {
+) -> Result<T, E> {
     let Begun { mut transaction, advanced } = begun;
-    let done = work(&mut transaction).await;
-
-    let state = match done {
-        Err(_) if DB::has_rolled_back(&mut transaction).await.unwrap_or(false) => Ok(State::Failed),
-        _ => DB::end_work(&mut transaction, row::leases(rows)).await.map_err(Error::from),
-    };
-    let may_have_committed = !matches!(state, Ok(State::Open | State::Failed));
-    let done = match (done, state) {
-        (Ok(done), Ok(State::Open)) => {
-            check_commit(&mut *transaction, rows, &advanced).await.map(|()| done).map_err(E::from)
+    let (mut failure, state) = match work(&mut transaction).await {
+        Err(failure) => (failure, DB::state_after_failure(&mut transaction, call).await.unwrap_or(State::Ended)),
+        Ok(done) => {
+            match DB::check(&mut transaction, call, &advanced).await.and_then(|state| check_leases(state, call)) {
+                Ok(State::Open) => {
+                    return transaction.commit().await.map(|()| done).map_err(|error| explain_commit(error).into());
+                }
+                Ok(state) => (Error::Aborted.into(), state),
+                Err(error) => (error.into(), State::Failed),
+            }
         }
-        (Ok(_), Ok(State::Failed | State::Ended)) => Err(Error::Aborted.into()),
-        (Ok(_), Err(error)) => Err(error.into()),
-        (failed, _) => failed,
     };
 
-    let ended = if done.is_ok() { transaction.commit().await } else { transaction.rollback().await };
-    match (done, ended) {
-        (Ok(done), Ok(())) => Outcome::Final(Ok(done)),
-        // The outcome is unknown, which no later check can change.
-        (Ok(_), Err(error)) if is_disconnect(&error) => Outcome::Final(Err(Error::CommitUnknown(error).into())),
-        (Ok(_), Err(error)) => Outcome::RolledBack(Error::from(error).into(), advanced),
-        // `Stale` would tell the caller to repeat the work.
-        (Err(failure), _) if may_have_committed => Outcome::Final(Err(failure)),
-        (Err(failure), _) => Outcome::RolledBack(failure, advanced),
+    // A late holder can fail in many ways: by a conflict with its snapshot, a constraint, or a row that is gone. But
+    // `Stale` would tell the caller to repeat the work, which is wrong if that may have committed by itself.
+    if !matches!(state, State::Ended)
+        && let Err(cause @ (Error::Stale(_) | Error::WrongLock(_) | Error::Invalid(_))) =
+            DB::find_cause(&mut transaction, call, &advanced).await
+    {
+        failure = cause.into();
     }
+    let _ = transaction.rollback().await; // the server also rolls back if the connection has broken
+    Err(failure)
 }
 
-async fn check_commit<DB: Database>(
-    db: &mut DB::Connection,
-    rows: &[Row<'_, DB>],
-    advanced: &[Advanced<DB>],
-) -> Result<(), Error> {
-    recheck(db, rows, advanced).await?;
-    rows.iter().try_for_each(Row::check)
+fn check_leases<DB: Database>(state: State, call: &Call<'_, DB>) -> Result<State, Error> {
+    if matches!(state, State::Open) {
+        call.rows.iter().try_for_each(Row::check)?;
+    }
+    Ok(state)
 }
 
-async fn find_cause<DB: Database>(
-    checkout: &mut Checkout<DB>,
-    rows: &[Row<'_, DB>],
-    advanced: &[Advanced<DB>],
-) -> Result<(), Error> {
-    let mut transaction = checkout.begin().await?;
-    DB::state_leases(&mut transaction, row::leases(rows)).await?;
-    recheck(&mut *transaction, rows, advanced).await?;
-    if row::leases(rows).len() > 1 {
-        // Only a write shows that a table is too old for several leases.
-        for (row, advanced) in rows.iter().zip(advanced) {
-            row.touch(&mut transaction, advanced).await?;
-        }
-    }
-    Ok(transaction.rollback().await?)
-}
-
-async fn recheck<DB: Database>(
-    db: &mut DB::Connection,
-    rows: &[Row<'_, DB>],
-    advanced: &[Advanced<DB>],
-) -> Result<(), Error> {
-    for (row, advanced) in rows.iter().zip(advanced) {
-        row.recheck(db, advanced, &rows[0]).await?;
-    }
-    Ok(())
+fn explain_commit(error: sqlx::Error) -> Error {
+    if is_disconnect(&error) { Error::CommitUnknown(error) } else { error.into() }
 }

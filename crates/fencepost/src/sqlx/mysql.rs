@@ -1,21 +1,31 @@
-//! The statements of a fenced transaction on MySQL and MariaDB.
+//! A fenced transaction on MySQL and MariaDB.
+//!
+//! A transaction *states* its leases by putting their names and fences into user variables, where the triggers of a
+//! strict table read them. The client writes those itself rather than call `fencepost_advance` and `fencepost_add_fence`,
+//! because a database with only *older tables* lacks those routines. The store's fixture `strict_0_1_2.sql` shows such a
+//! table, which understands one lease and does not record who wrote a row.
 //!
 //! # Design
-//!
-//! **A query with a time limit locks each row before its advance.** MySQL limits only queries in that way. Rejected:
-//! `innodb_lock_wait_timeout`, which counts whole seconds, and which a dropped future would leave changed.
 //!
 //! **The transaction's number shows whether the work has committed,** which MySQL cannot forbid. `fencepost_set_fence`
 //! puts that number into `@fencepost_transaction`, so the client calls it before and after the work, and compares.
 
 #![allow(unreachable_pub)] // the types of the sealed trait must be `pub`
 
+mod rows;
+
 use std::time::Duration;
 
 use fencepost_patterns::fenced::setting::{self, Mode};
-use sqlx::{Error, MySql, MySqlConnection, Row, error::DatabaseError, mysql::MySqlDatabaseError};
+use sqlx::{
+    AssertSqlSafe, Connection, Encode, Executor, MySql, MySqlConnection, QueryBuilder, Row as _, Type,
+    error::DatabaseError, mysql::MySqlDatabaseError,
+};
 
-use super::database::{Address, Advance, Dialect, Leases, Part, Rows, Seen, State, TRUE, has_code, run, sql, value};
+use super::{
+    Error,
+    database::{Begun, Call, Dialect, NotBegun, State, Value, has_code, numbers, value},
+};
 use crate::store::BoxFuture;
 
 /// The error of `fencepost_set_fence` outside a transaction.
@@ -23,18 +33,25 @@ const NO_TRANSACTION: &str = "45FP3";
 /// A number that tells servers apart, and changes with a restart: the upper bits of `UUID_SHORT` are the start time.
 const SERVER: &str = "CAST(CRC32(CONCAT_WS(':', @@hostname, @@port, @@server_id, UUID_SHORT() >> 24)) AS SIGNED)";
 
-/// What the statements on a row depend on.
-pub struct Plan {
-    shows_writer: bool,
-    /// The longest wait of the advance.
-    wait: Duration,
+/// The value of a condition that holds.
+const TRUE: i64 = 1;
+
+/// The names and fences of different locks. Never empty.
+type Leases = Vec<(String, i64)>;
+
+/// A piece of a statement.
+enum Part<'a> {
+    Sql(String),
+    Value(&'a Value<MySql>),
+    Owned(Value<MySql>),
 }
 
 impl Dialect for MySql {
-    type Plan = Plan;
+    type Key = Value<MySql>;
+    /// For each row, whether a query can read who wrote it. A view or a column grant can hide that.
+    type Advanced = Vec<bool>;
 
     const SURVIVES_DROPS: bool = false;
-    const IDLE_TIMEOUT: &'static str = "MariaDB's idle_transaction_timeout or MySQL's wait_timeout";
     const READ_TIMEOUTS: &'static str = "SELECT CAST(@@innodb_lock_wait_timeout * 1000 AS SIGNED) \
         /*M! , CAST(@@max_statement_time * 1000 AS SIGNED) */";
     const RAISE_TIMEOUTS: &'static [&'static str] = &[
@@ -44,22 +61,87 @@ impl Dialect for MySql {
          MESSAGE_TEXT = 'Query execution was interrupted (max_statement_time exceeded)'",
     ];
 
-    run!();
-
-    /// Updates and locking reads see the newest rows at every level. If MariaDB's snapshot isolation refuses one, the
-    /// advance tries again.
-    fn begin_statement() -> &'static str {
-        "BEGIN"
+    fn key(key: impl for<'q> Encode<'q, Self> + Type<Self> + Clone + Send + Sync + 'static) -> Value<MySql> {
+        value(key)
     }
 
-    /// On another server, or after a restart, the id can be somebody else's. No session has id 0.
-    fn kill_statement(db: &mut MySqlConnection) -> BoxFuture<'_, Result<Option<String>, Error>> {
+    fn run_text(db: &mut MySqlConnection, text: String) -> BoxFuture<'_, Result<Vec<Option<i64>>, sqlx::Error>> {
+        Box::pin(async move { numbers(&db.fetch_all(AssertSqlSafe(text)).await?) })
+    }
+
+    fn begin<'c>(
+        db: &'c mut MySqlConnection,
+        call: &'c Call<'_, Self>,
+        wait: Duration,
+        kill: &'c mut Option<String>,
+    ) -> BoxFuture<'c, Result<Begun<'c, Self>, NotBegun>> {
         Box::pin(async move {
-            let read = Part::Sql(format!("SELECT {SERVER}, CAST(CONNECTION_ID() AS SIGNED)"));
-            match Self::run(db, vec![read]).await?.concat()[..] {
-                [Some(server), Some(id)] => Ok(Some(format!("KILL IF({SERVER} = {server}, {id}, 0)"))),
-                _ => Ok(None),
+            // Updates and locking reads see the newest rows at every isolation level. If MariaDB's snapshot isolation
+            // refuses one, the advance tries again.
+            let mut transaction = db.begin().await?;
+            let db = &mut *transaction;
+            // Outside a transaction, a proxy can run each statement in another session.
+            *kill = kill_statement(db).await?;
+            set_up(db, call).await?;
+            let shows_writer = rows::advance(db, call.rows, wait).await?;
+
+            db.execute("COMMIT AND CHAIN").await?;
+            set_up(db, call).await?;
+            // On MariaDB, the older routines count each failed statement as a new transaction, so `end_work` needs
+            // a savepoint as a second proof that this one is still open. A database has those routines only if all its
+            // tables are older ones, and such tables show no writer.
+            if !shows_writer.contains(&true) {
+                db.execute("SAVEPOINT fencepost_work").await?;
             }
+            state_leases(db, Mode::Write, &leases(call)).await?;
+            Ok(Begun { transaction, advanced: shows_writer })
+        })
+    }
+
+    fn check<'a>(
+        db: &'a mut MySqlConnection,
+        call: &'a Call<'_, Self>,
+        shows_writer: &'a Vec<bool>,
+    ) -> BoxFuture<'a, Result<State, Error>> {
+        Box::pin(async move {
+            let state = end_work(db, &leases(call)).await?;
+            if matches!(state, State::Open) {
+                rows::check(db, call.rows, shows_writer).await?;
+            }
+            Ok(state)
+        })
+    }
+
+    fn state_after_failure<'a>(
+        db: &'a mut MySqlConnection,
+        call: &'a Call<'_, Self>,
+    ) -> BoxFuture<'a, Result<State, sqlx::Error>> {
+        Box::pin(async move {
+            // The server rolls back after a deadlock (1213), and after a conflict with MariaDB's snapshot (1020).
+            let errors = db.fetch_all("SHOW ERRORS").await?;
+            if errors.iter().any(|error| matches!(error.try_get_unchecked::<u32, _>("Code"), Ok(1020 | 1213))) {
+                return Ok(State::Failed);
+            }
+            end_work(db, &leases(call)).await
+        })
+    }
+
+    fn find_cause<'a>(
+        db: &'a mut MySqlConnection,
+        call: &'a Call<'_, Self>,
+        shows_writer: &'a Vec<bool>,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            db.execute("ROLLBACK AND CHAIN").await?;
+            set_up(db, call).await?;
+            let leases = leases(call);
+            state_leases(db, Mode::Write, &leases).await?;
+            rows::check(db, call.rows, shows_writer).await?;
+            // Only a write shows that a table is too old for several leases.
+            for row in call.rows.iter().filter(|_| leases.len() > 1) {
+                rows::touch(db, &row.address).await.map_err(|error| rows::explain(error, &row.address))?;
+            }
+            Ok(())
         })
     }
 
@@ -67,173 +149,69 @@ impl Dialect for MySql {
     fn is_unknown_session(reply: &dyn DatabaseError) -> bool {
         reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1094 | 1095))
     }
+}
 
-    fn prepare_advance<'a>(
-        db: &'a mut MySqlConnection,
-        advance: Advance<'a, Self>,
-    ) -> BoxFuture<'a, Result<Plan, Error>> {
-        Box::pin(async move {
-            let shows_writer = match advance.earlier {
-                Some(earlier) => earlier.shows_writer,
-                None => can_read_writer(db, &quoted_table(advance.row)).await?,
-            };
-
-            set_fence(db, &advance.lease).await?;
-            name_locks(db, Mode::Advance, &advance.lease).await?;
-            Ok(Plan { shows_writer, wait: advance.wait })
-        })
+/// On another server, or after a restart, the id can be somebody else's. No session has id 0.
+async fn kill_statement(db: &mut MySqlConnection) -> Result<Option<String>, sqlx::Error> {
+    match run(db, vec![Part::Sql(format!("SELECT {SERVER}, CAST(CONNECTION_ID() AS SIGNED)"))]).await?[..] {
+        [Some(server), Some(id)] => Ok(Some(format!("KILL IF({SERVER} = {server}, {id}, 0)"))),
+        _ => Ok(None),
     }
+}
 
-    fn advance<'a>(
-        db: &'a mut MySqlConnection,
-        row: &'a Address<Self>,
-        plan: &'a Plan,
-    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>> {
-        Box::pin(async move {
-            // MariaDB reads the first comment, and MySQL the second.
-            let lock = format!(
-                "/*M! SET STATEMENT max_statement_time = {} FOR */ SELECT /*+ MAX_EXECUTION_TIME({}) */ NULL",
-                plan.wait.as_secs_f64(),
-                plan.wait.as_millis()
-            );
-            select(db, row, vec![Part::Sql(lock)]).await?;
-            Self::run(db, Self::touch(row, plan)).await?;
-            select(db, row, vec![Part::Sql(format!("SELECT {}", quoted(&row.column)))]).await
-        })
+async fn set_up(db: &mut MySqlConnection, call: &Call<'_, MySql>) -> Result<(), sqlx::Error> {
+    if let Some(setup) = call.setup {
+        setup().execute(db).await?;
     }
+    Ok(())
+}
 
-    /// The row names the lock of its fence, and only one holder has that fence.
-    fn read<'a>(
-        db: &'a mut MySqlConnection,
-        row: &'a Address<Self>,
-        plan: &'a Plan,
-        leases: &'a Leases,
-    ) -> BoxFuture<'a, Result<Vec<Seen>, Error>> {
-        let column = quoted(&row.column);
-        let mut start = vec![Part::Sql(format!("SELECT {column}, NULL, CAST((FALSE"))];
-        for (lock, fence) in leases.iter().filter(|_| plan.shows_writer) {
-            start.extend([sql(" OR fencepost_lock = "), Part::Owned(value(lock.clone().into_bytes()))]);
-            start.extend([Part::Sql(format!(" AND {column} = ")), Part::Owned(value(*fence))]);
+/// The leases of the rows, each once.
+fn leases(call: &Call<'_, MySql>) -> Leases {
+    let mut leases = Leases::new();
+    for lease in call.rows.iter().filter_map(rows::named_fence) {
+        if !leases.contains(&lease) {
+            leases.push(lease);
         }
-        start.push(sql(") AS SIGNED)"));
-        Box::pin(select(db, row, start))
     }
+    leases
+}
 
-    fn touch<'a>(row: &'a Address<Self>, _: &Plan) -> Vec<Part<'a, Self>> {
-        let column = quoted(&row.column);
-        with_key(vec![Part::Sql(format!("UPDATE {} SET {column} = {column}", quoted_table(row)))], row)
-    }
-
-    fn shows_writer(plan: &Plan) -> bool {
-        plan.shows_writer
-    }
-
-    /// MariaDB reports 1969, and MySQL 3024.
-    fn is_end_of_wait(reply: &dyn DatabaseError) -> bool {
-        reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1969 | 3024))
-    }
-
-    /// The server reports 1054 for a column, and 1305 for a procedure.
-    fn is_undefined(reply: &dyn DatabaseError) -> bool {
-        reply.try_downcast_ref::<MySqlDatabaseError>().is_some_and(|reply| matches!(reply.number(), 1054 | 1305))
-    }
-
-    fn begin_work(db: &mut MySqlConnection, leases: Leases, shows_writer: bool) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            Self::run_text(db, "COMMIT AND CHAIN").await?;
-            // On MariaDB, the older routines count each failed statement as a new transaction, so `end_work` needs
-            // a savepoint as a second proof that this one is still open. A database has those routines only if all its
-            // tables are older ones, and such tables show no writer.
-            if !shows_writer {
-                Self::run_text(db, "SAVEPOINT fencepost_work").await?;
-            }
-            Self::state_leases(db, leases).await
-        })
-    }
-
-    fn end_work(db: &mut MySqlConnection, leases: Leases) -> BoxFuture<'_, Result<State, Error>> {
-        Box::pin(async move {
-            match state_again(db, &leases).await {
-                Ok(true) => Ok(State::Open),
-                Ok(false) if Self::run_text(db, "RELEASE SAVEPOINT fencepost_work").await.is_ok() => Ok(State::Open),
-                Err(error) if !has_code(&error, NO_TRANSACTION) => Err(error),
-                _ => Ok(State::Ended),
-            }
-        })
-    }
-
-    fn state_leases(db: &mut MySqlConnection, leases: Leases) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            set_fence(db, &leases).await?;
-            name_locks(db, Mode::Write, &leases).await
-        })
-    }
-
-    /// The server does that after a deadlock (1213), and after a conflict with MariaDB's snapshot (1020).
-    fn has_rolled_back(db: &mut MySqlConnection) -> BoxFuture<'_, Result<bool, Error>> {
-        Box::pin(async move {
-            let errors = sqlx::Executor::fetch_all(db, "SHOW ERRORS").await?;
-            Ok(errors.iter().any(|error| matches!(error.try_get_unchecked::<u32, _>("Code"), Ok(1020 | 1213))))
-        })
+/// Finds out whether the work's transaction is still open. It also states the leases again, since the work may have
+/// bypassed them.
+async fn end_work(db: &mut MySqlConnection, leases: &Leases) -> Result<State, sqlx::Error> {
+    match state_again(db, leases).await {
+        Ok(true) => Ok(State::Open),
+        Ok(false) if db.execute("RELEASE SAVEPOINT fencepost_work").await.is_ok() => Ok(State::Open),
+        Err(error) if !has_code(&error, NO_TRANSACTION) => Err(error),
+        _ => Ok(State::Ended),
     }
 }
 
-/// Locks the row, with a query that begins with `start`.
-async fn select<'a>(
-    db: &'a mut MySqlConnection,
-    row: &'a Address<MySql>,
-    mut start: Vec<Part<'a, MySql>>,
-) -> Result<Vec<Seen>, Error> {
-    start.push(Part::Sql(format!(" FROM {}", quoted_table(row))));
-    let mut query = with_key(start, row);
-    query.push(sql(" LIMIT 2 FOR UPDATE"));
-    Ok(Seen::all(&MySql::run(db, query).await?))
-}
-
-/// Appends the `WHERE` clause that finds the row.
-fn with_key<'a>(mut parts: Vec<Part<'a, MySql>>, row: &'a Address<MySql>) -> Vec<Part<'a, MySql>> {
-    for (place, (column, value)) in row.key.iter().enumerate() {
-        let word = if place == 0 { "WHERE" } else { "AND" };
-        parts.extend([Part::Sql(format!(" {word} {} = ", quoted(column))), Part::Value(value)]);
-    }
-    parts
-}
-
-fn quoted_table(row: &Address<MySql>) -> String {
-    row.table.splitn(2, '.').map(quoted).collect::<Vec<_>>().join(".")
-}
-
-fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
-}
-
-/// Whether the column `fencepost_lock` is readable. A view or a grant can hide it, and an older table has none.
-async fn can_read_writer(db: &mut MySqlConnection, table: &str) -> Result<bool, Error> {
-    match MySql::run(db, vec![Part::Sql(format!("SELECT fencepost_lock FROM {table} LIMIT 0"))]).await {
-        Err(Error::Database(_)) => Ok(false),
-        read => read.map(|_| true),
-    }
+async fn state_leases(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), sqlx::Error> {
+    set_fence(db, leases).await?;
+    name_locks(db, mode, leases).await
 }
 
 /// States the leases again, and returns whether the transaction is still the one in which they were last stated.
-async fn state_again(db: &mut MySqlConnection, leases: &Leases) -> Result<bool, Error> {
+async fn state_again(db: &mut MySqlConnection, leases: &Leases) -> Result<bool, sqlx::Error> {
     set_fence(db, leases).await?;
     let is_same =
         "SELECT CAST(CAST(@fencepost_transaction AS SIGNED) = CAST(@fencepost_stated_in AS SIGNED) AS SIGNED)";
-    let rows = MySql::run(db, vec![sql(is_same)]).await?;
+    let rows = run(db, vec![sql(is_same)]).await?;
     name_locks(db, Mode::Write, leases).await?;
-    Ok(rows.concat() == [Some(TRUE)])
+    Ok(rows == [Some(TRUE)])
 }
 
-async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), Error> {
+async fn set_fence(db: &mut MySqlConnection, leases: &Leases) -> Result<(), sqlx::Error> {
     let first = Part::Owned(value(leases[0].1));
-    MySql::run(db, vec![sql("CALL fencepost_set_fence("), first, sql(")")]).await.map(drop)
+    run(db, vec![sql("CALL fencepost_set_fence("), first, sql(")")]).await.map(drop)
 }
 
 /// Writes the leases into `@fencepost_leases`, and must follow [`set_fence`]. To save a round trip, it also copies the
 /// transaction's number into `@fencepost_stated_in` for [`state_again`]. With several leases, it then clears
 /// `@fencepost_transaction`, so that older tables, which understand only one lease, reject all writes.
-async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), Error> {
+async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Result<(), sqlx::Error> {
     let start =
         sql("SELECT CAST(@fencepost_transaction AS SIGNED), CONCAT(CAST(@fencepost_transaction AS SIGNED), CAST(");
     let setting = Part::Owned(value(setting::text(mode, leases).into_bytes()));
@@ -241,5 +219,22 @@ async fn name_locks(db: &mut MySqlConnection, mode: Mode, leases: &Leases) -> Re
         1 => " AS BINARY)) INTO @fencepost_stated_in, @fencepost_leases",
         _ => " AS BINARY)), NULL INTO @fencepost_stated_in, @fencepost_leases, @fencepost_transaction",
     };
-    MySql::run(db, vec![start, setting, sql(end)]).await.map(drop)
+    run(db, vec![start, setting, sql(end)]).await.map(drop)
+}
+
+/// Runs a statement, and returns the values of its `BIGINT` columns, row after row.
+async fn run(db: &mut MySqlConnection, parts: Vec<Part<'_>>) -> Result<Vec<Option<i64>>, sqlx::Error> {
+    let mut statement = QueryBuilder::new("");
+    for part in parts {
+        match part {
+            Part::Sql(text) => _ = statement.push(text),
+            Part::Value(bind) => bind(&mut statement),
+            Part::Owned(bind) => bind(&mut statement),
+        }
+    }
+    numbers(&statement.build().fetch_all(db).await?)
+}
+
+fn sql(text: &str) -> Part<'static> {
+    Part::Sql(text.to_owned())
 }

@@ -18,7 +18,11 @@ use std::{
 use futures_util::FutureExt;
 use sqlx::Pool;
 
-use super::{Database, Error, Row, fenced};
+use super::{
+    Database, Error, Row,
+    database::{Call, Setup, Statement},
+    fenced,
+};
 use crate::{
     Correctness, Lease,
     lock::{LockRequest, Several, SeveralRequest},
@@ -30,25 +34,43 @@ impl LockRequest<Correctness> {
     /// data with a lock from any store.
     ///
     /// Pass a [`Row::of`] for each row that the work reads and that the lock protects. The [module](crate::sqlx) has an
-    /// example, and [`fenced`](fenced()) describes the transaction's steps.
+    /// example, and [`fenced`](super::fenced()) describes the transaction's steps.
     ///
     /// **The database decides the result.** Once it has committed, you get `Ok` even if the lease ends at that moment,
     /// because the table has accepted the fence. If the lease ends earlier, the work is dropped and rolled back.
     ///
     /// # Errors
     /// Fails with [`Error::Busy`] if the wait timeout expires, with [`Error::Lease`] if the store fails or the lease
-    /// ends before the commit, and otherwise as [`fenced`](fenced()) does. Nothing is committed after an error, unless
+    /// ends before the commit, and otherwise as [`fenced`](super::fenced()) does. Nothing is committed after an error, unless
     /// it is [`Error::CommitUnknown`] or the work has ended the transaction itself.
     ///
     /// # Cancel safety
-    /// The same as for [`fenced`](fenced()). The client releases the lock in the background.
+    /// The same as for [`fenced`](super::fenced()). The client releases the lock in the background.
     pub async fn run_fenced<DB: Database, T, E: From<Error>>(
         self,
         pool: &Pool<DB>,
         rows: impl Into<Vec<Row<'static, DB>>>,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, slice::from_ref, pool, rows.into(), work).await
+        run(self, slice::from_ref, pool, rows.into(), None, work).await
+    }
+
+    /// Like [`run_fenced`](Self::run_fenced), but runs the statement that `setup` returns first in each transaction, for
+    /// example to set a tenant. [`fenced_with`](super::fenced_with) has an example.
+    ///
+    /// # Errors
+    /// The same as for [`run_fenced`](Self::run_fenced).
+    ///
+    /// # Cancel safety
+    /// The same as for [`run_fenced`](Self::run_fenced).
+    pub async fn run_fenced_with<DB: Database, T, E: From<Error>>(
+        self,
+        pool: &Pool<DB>,
+        rows: impl Into<Vec<Row<'static, DB>>>,
+        setup: impl Fn() -> Statement<DB> + Sync,
+        work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+    ) -> Result<T, E> {
+        run(self, slice::from_ref, pool, rows.into(), Some(&setup), work).await
     }
 }
 
@@ -66,7 +88,25 @@ impl SeveralRequest<Correctness> {
         rows: impl Into<Vec<Row<'static, DB>>>,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, Several::leases, pool, rows.into(), work).await
+        run(self, Several::leases, pool, rows.into(), None, work).await
+    }
+
+    /// Like [`run_fenced`](Self::run_fenced), but runs the statement that `setup` returns first in each transaction, for
+    /// example to set a tenant. [`fenced_with`](super::fenced_with) has an example.
+    ///
+    /// # Errors
+    /// The same as for [`run_fenced`](Self::run_fenced).
+    ///
+    /// # Cancel safety
+    /// The same as for [`run_fenced`](Self::run_fenced).
+    pub async fn run_fenced_with<DB: Database, T, E: From<Error>>(
+        self,
+        pool: &Pool<DB>,
+        rows: impl Into<Vec<Row<'static, DB>>>,
+        setup: impl Fn() -> Statement<DB> + Sync,
+        work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+    ) -> Result<T, E> {
+        run(self, Several::leases, pool, rows.into(), Some(&setup), work).await
     }
 }
 
@@ -75,14 +115,16 @@ async fn run<R: Take, DB: Database, T, E: From<Error>>(
     leases_of: fn(&R::Guard) -> &[Lease<Correctness>],
     pool: &Pool<DB>,
     rows: Vec<Row<'static, DB>>,
+    setup: Option<Setup<'_, DB>>,
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
     let scope = Scope::new(request.take().await.map_err(Error::from)?);
     let has_worked = AtomicBool::new(false);
     let transaction = async {
         let leases = leases_of(&scope.guard);
+        let shares_lease = rows.iter().any(Row::has_lease);
         let rows: Vec<_> = rows.into_iter().map(|row| row.held_by(leases)).collect();
-        let mut transaction = pin!(fenced(pool, &rows, async |db| {
+        let mut transaction = pin!(fenced::run(pool, Call { rows: &rows, setup, shares_lease }, async |db| {
             let done = work(db).await;
             has_worked.store(true, Relaxed);
             done

@@ -28,9 +28,15 @@ use sqlx::{Executor, PgConnection, Postgres, QueryBuilder, Row};
 use super::Error;
 use crate::{LockName, Namespace, Wait, lock::MAX_NAMES};
 
-static REFUSAL: LazyLock<String> = LazyLock::new(|| LOCK_REFUSAL.text());
-static WAIT: LazyLock<String> =
-    LazyLock::new(|| format!("{}; {}; {}", LOCK_ARGUMENTS.text(), LOCK_WAIT.text(), LOCK_ANSWER.text()));
+/// `sqlx` doesn't know of a transaction that began with a BEGIN statement, so the server has to tell, as in `is_outside.sql`.
+static REFUSAL: LazyLock<String> = LazyLock::new(|| {
+    let is_outside = "pg_catalog.statement_timestamp() OPERATOR(pg_catalog.=) pg_catalog.transaction_timestamp()";
+    format!("WHEN {is_outside} THEN 'outside' {}", LOCK_REFUSAL.text())
+});
+static WAIT: LazyLock<String> = LazyLock::new(|| {
+    let arguments = LOCK_ARGUMENTS.text().replace(&LOCK_REFUSAL.text(), &REFUSAL);
+    format!("{arguments}; {}; {}", LOCK_WAIT.text(), LOCK_ANSWER.text().replace("$1", "$2"))
+});
 /// A wait of at most this length is one request, and so keeps its place in the queue.
 const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// The most that a request asks for.

@@ -1,7 +1,6 @@
 //! What `fencepost::sqlx::fenced` sends to PostgreSQL.
 
 use std::{
-    collections::BTreeSet,
     io,
     net::SocketAddr,
     sync::{Arc, Mutex},
@@ -27,15 +26,13 @@ const SALE: [&str; 3] = [
 ];
 /// A `Sync` message alone.
 const PING: &[u8] = b"S\0\0\0\x04";
-/// The first byte of a request that runs a prepared statement.
-const BIND: u8 = b'B';
 
 /// For each round trip, the bytes that the client has sent.
 type Requests = Arc<Mutex<Vec<Vec<u8>>>>;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_fenced_sale_takes_ten_round_trips_and_three_for_a_further_row() {
+async fn a_fenced_transaction_adds_three_requests_for_any_number_of_rows() {
     let server = shop().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("postgres://postgres@{}/postgres?sslmode=disable", listener.local_addr().unwrap());
@@ -61,13 +58,10 @@ async fn a_fenced_sale_takes_ten_round_trips_and_three_for_a_further_row() {
     };
     sell(1).await; // prepares the statements
 
-    let mut texts = Vec::new();
-    for (count, round_trips) in [(1, 10), (2, 13)] {
+    for count in [1, 2] {
         let (pings, sent): (Vec<_>, Vec<_>) = sell(count).await.into_iter().partition(|request| request == PING);
-        assert_eq!((sent.len(), pings.len()), (round_trips, 2), "{count} rows");
-        texts.push(sent.into_iter().filter(|request| request[0] != BIND).collect::<BTreeSet<_>>());
+        assert_eq!((sent.len(), pings.len()), (SALE.len() + 3, 2), "{count} rows");
     }
-    assert_eq!(texts[0], texts[1], "names, keys and fences are parameters");
 }
 
 /// Serves one client.

@@ -1,20 +1,18 @@
-//! Fenced transactions: `fencepost::sqlx` on each database, and the manual's recipe for other drivers.
+//! Fenced transactions: `fencepost::sqlx` on each database.
 
 use std::{assert_matches, time::Duration};
 
 use fencepost::{
-    Locks,
+    Correctness, Lease, Locks,
     clock::ManualClock,
-    sqlx::{Error, Row, fenced},
+    sqlx::{Error, Row, fenced, fenced_with},
     stores::{mysql, postgres},
     url::StoreUrl,
 };
-use fencepost_servers::{ClientLog, MysqlServer, PostgresServer};
-use sqlx::{Executor, PgPool, Pool, postgres::PgConnectOptions, query_scalar};
+use fencepost_servers::{ClientLog, MysqlServer, PgBouncer, PostgresServer};
+use sqlx::{Executor, PgPool, Pool, postgres::PgConnectOptions, query, query_scalar};
 
 use super::{held, open, open_on};
-
-include!("recipe.rs");
 
 const TABLES: &str = "CREATE TABLE accounts (id INT PRIMARY KEY, balance BIGINT); \
     INSERT INTO accounts VALUES (1, 100), (2, 100), (3, 100), (4, 100), (5, 100), (6, 100); \
@@ -27,7 +25,8 @@ pub(crate) fn static_sql(statement: String) -> &'static str {
     statement.leak()
 }
 
-/// `accounts` is an older table until `upgrade` runs. Each of `aborts` rolls the transaction back.
+/// `accounts` is an older table until `upgrade` runs. Each of `aborts` rolls the transaction back. PostgreSQL's
+/// functions refuse such a table and a wrong name, whereas MySQL serves the one, and has its own error for the other.
 macro_rules! keeps_all_promises {
     ($db:ty, $url:expr, $upgrade:expr, $aborts:expr) => {
         let pool = Pool::<$db>::connect(&$url).await.unwrap();
@@ -37,17 +36,19 @@ macro_rules! keeps_all_promises {
         };
         let account = |lease, id: i32| Row::new(lease, "accounts").key("id", id);
         let locks = open(&$url.replace(|c: char| !c.is_ascii_digit(), "")).await;
+        let has_functions = <$db as sqlx::Database>::NAME == "PostgreSQL";
         let transfer = "UPDATE accounts SET balance = balance + CASE id WHEN 1 THEN -5 ELSE 5 END WHERE id IN (1, 2)";
 
-        // An older table takes one lease. For a transfer, the error names the upgrade.
+        // An older table takes at most one lease, and the error names the upgrade.
         for _ in 0..3 {
             _ = take(&locks, "계좌/1").await.release().await.unwrap();
         }
         let mut leases = [take(&locks, "계좌/1").await, take(&locks, "계좌/2").await];
         {
             let both = [Row::new(&leases[0], "accounts").key("id", 1), Row::new(&leases[1], "accounts").key("id", 2)];
-            run(&both[..1], "UPDATE accounts SET balance = 200 WHERE id = 1").await.unwrap();
-            assert!(run(&both, transfer).await.unwrap_err().to_string().contains("upgrade"));
+            let alone = run(&both[..1], "UPDATE accounts SET balance = 200 WHERE id = 1").await;
+            assert_eq!(alone.is_err(), has_functions, "{alone:?}");
+            assert_matches!(run(&both, transfer).await, Err(Error::Invalid(advice)) if advice.contains("fence-table --strict"));
             $upgrade.await.unwrap();
             run(&both, transfer).await.unwrap();
             assert_matches!(run(&both[..1], transfer).await, Err(Error::WrongLock(_)));
@@ -136,12 +137,16 @@ macro_rules! keeps_all_promises {
             assert!(run(&rows, REFUND).await.unwrap_err().to_string().contains(message), "{message}");
         }
         assert_matches!(run(&[account(&lease, 5)], "SELECT nothing").await, Err(Error::Database(_)));
-        assert_matches!(run(&[Row::new(&lease, "accounts").key("di", 5)], REFUND).await, Err(Error::Database(_)));
-
-        // A table without a fence column keeps the database's error, and the log has the advice.
         let log = ClientLog::begin();
-        assert_matches!(run(&[Row::new(&lease, "orders").key("id", 1)], REFUND).await, Err(Error::Database(_)));
-        assert!(log.text().contains("fence-table --strict orders"));
+        let misspelt = run(&[Row::new(&lease, "accounts").key("di", 5)], REFUND).await;
+        let without_column = run(&[Row::new(&lease, "orders").key("id", 1)], REFUND).await;
+        if has_functions {
+            assert_matches!(misspelt, Err(Error::Invalid(advice)) if advice.contains("\"di\" does not exist"));
+            assert_matches!(without_column, Err(Error::Invalid(advice)) if advice.contains("fence-table --strict orders"));
+        } else {
+            assert_matches!((misspelt, without_column), (Err(Error::Database(_)), Err(Error::Database(_))));
+            assert!(log.text().contains("fence-table --strict orders"));
+        }
         assert_eq!(number("SELECT COUNT(*) FROM refunds").await, 0);
 
         // The holder itself may create and delete its rows.
@@ -199,57 +204,102 @@ async fn the_advice_for_a_row_that_a_policy_hides_makes_it_visible() {
          CREATE POLICY tenants ON items USING (current_setting('app.tenant', true) = 'acme')",
     );
     let options: PgConnectOptions = format!("postgres://app@{}/postgres", server.address()).parse().unwrap();
-    let lease = take(&open("policies").await, "items/1").await;
+    let pool = PgPool::connect_with(options.clone()).await.unwrap();
+    let locks = open("policies").await;
+    let lease = take(&locks, "items/1").await;
     let rows = [Row::new(&lease, "items").key("id", 1)];
-    let sell = async |options| {
-        let sale = "SET LOCAL app.tenant = 'acme'; UPDATE items SET sold = 1 WHERE id = 1";
-        let pool = PgPool::connect_with(options).await.unwrap();
-        fenced(&pool, &rows, async |db| Ok::<_, Error>(db.execute(sale).await?.rows_affected())).await
+    let sell = async |db: &mut sqlx::PgConnection| {
+        Ok::<_, Error>(db.execute("UPDATE items SET sold = 1 WHERE id = 1").await?.rows_affected())
     };
+    let tenant = || query("SELECT set_config('app.tenant', $1, true)").bind("acme");
 
-    assert_matches!(sell(options.clone()).await, Err(Error::Invalid(advice)) if advice.contains("row-level security"));
-    assert_eq!(sell(options.options([("app.tenant", "acme")])).await.unwrap(), 1);
+    assert_matches!(fenced(&pool, &rows, sell).await, Err(Error::Invalid(advice)) if advice.contains("fenced_with"));
+    assert_eq!(fenced_with(&pool, &rows, tenant, sell).await.unwrap(), 1);
+    let pool_of_tenant = PgPool::connect_with(options.options([("app.tenant", "acme")])).await.unwrap();
+    assert_eq!(fenced(&pool_of_tenant, &rows, sell).await.unwrap(), 1);
+
+    // The search for the cause of a failure must see the row too.
+    let late = fenced_with(&pool, &rows, tenant, async |db| {
+        server.sql("postgres", "SELECT fencepost_advance('items/1', 1000000); UPDATE items SET sold = 7 WHERE id = 1");
+        Ok::<_, Error>(db.execute("SELECT 1 / 0").await?)
+    });
+    assert_matches!(late.await, Err(Error::Stale(_)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL, PgBouncer"]
+async fn each_tenant_writes_to_its_own_schema_behind_a_pooler() {
+    let server = PostgresServer::start();
+    for tenant in ["acme", "zeta"] {
+        let table = format!("CREATE TABLE {tenant}.orders (id int PRIMARY KEY, total bigint)");
+        let strict = postgres::fenced::FencedTable::new(&format!("{tenant}.orders")).unwrap().strict();
+        let install = strict.install_statements().join(";");
+        server.sql(
+            "postgres",
+            &format!("CREATE SCHEMA {tenant}; {table}; INSERT INTO {tenant}.orders VALUES (1, 0); {install}"),
+        );
+    }
+    let pooler = PgBouncer::before(server.address(), 2, &[]);
+    let pool = PgPool::connect(&pooler.url("postgres")).await.unwrap();
+    let locks = open("tenants").await;
+
+    let calls = [("acme", 1), ("zeta", 100)].repeat(20).into_iter().map(|(tenant, amount)| {
+        let (pool, locks) = (pool.clone(), locks.clone());
+        tokio::spawn(async move {
+            let setup = || query("SELECT set_config('search_path', $1, true)").bind(tenant).persistent(false);
+            let add = static_sql(format!("UPDATE orders SET total = total + {amount}"));
+            let rows = [Row::of("orders").key("id", 1)];
+            locks
+                .lock(tenant)
+                .run_fenced_with(&pool, rows, setup, async |db| Ok::<_, Error>(db.execute(add).await?))
+                .await
+        })
+    });
+    for call in calls.collect::<Vec<_>>() {
+        call.await.unwrap().unwrap();
+    }
+    assert_eq!(
+        server.value("postgres", "SELECT a.total || ' ' || z.total FROM acme.orders a, zeta.orders z"),
+        "20 2000"
+    );
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn the_recipe_commits_no_refund_that_rests_on_a_stale_read() {
-    assert!(include_str!("../../../../docs/guides/fence-a-resource.md").contains(include_str!("recipe.rs")));
-    let server = PostgresServer::start();
-    server.sql("postgres", TABLES);
-    let url = server.url("postgres");
-    postgres::fenced::FencedTable::new("orders")
-        .unwrap()
-        .strict()
-        .lock("orders")
-        .unwrap()
-        .install(StoreUrl::parse(&url).unwrap())
-        .await
-        .unwrap();
-    let connect = async || {
-        let (client, connection) = tokio_postgres::connect(&url, tokio_postgres::NoTls).await.unwrap();
-        tokio::spawn(connection);
-        client
-    };
-    let mut db = connect().await;
-    let newer = connect().await;
-    let lease = take(&open("recipe").await, "orders").await;
-    for _request in 0..2 {
-        refund(&mut db, &lease, 1).await.unwrap();
+async fn a_key_of_any_type_finds_its_row() {
+    /// Stands in for the crate `uuid`, which the tests don't build.
+    #[derive(Clone)]
+    struct Uuid([u8; 16]);
+    impl sqlx::Type<sqlx::Postgres> for Uuid {
+        fn type_info() -> sqlx::postgres::PgTypeInfo {
+            sqlx::postgres::PgTypeInfo::with_name("UUID")
+        }
+    }
+    impl sqlx::Encode<'_, sqlx::Postgres> for Uuid {
+        fn encode_by_ref(
+            &self,
+            buffer: &mut sqlx::postgres::PgArgumentBuffer,
+        ) -> Result<sqlx::encode::IsNull, sqlx::error::BoxDynError> {
+            buffer.extend(self.0);
+            Ok(sqlx::encode::IsNull::No)
+        }
     }
 
-    // The holder waits between its read and its insert.
-    newer.batch_execute("BEGIN; LOCK refunds").await.unwrap();
-    let overtake = async {
-        while newer.query("SELECT FROM pg_locks WHERE NOT granted", &[]).await.unwrap().is_empty() {}
-        let fence = lease.fence().get() + 1;
-        let change = format!("SELECT fencepost_advance('orders', {fence}); UPDATE orders SET total = 0; COMMIT");
-        newer.batch_execute(&change).await.unwrap();
-    };
-    let raced =
-        tokio::time::timeout(Duration::from_secs(60), async { tokio::join!(refund(&mut db, &lease, 2), overtake) });
-    assert_matches!(raced.await.unwrap().0, Err(RefundError::Stale));
-    assert_matches!(refund(&mut db, &lease, 2).await, Err(RefundError::Stale), "the table rejects its advance");
-    assert_matches!(refund(&mut db, &lease, 7).await, Err(RefundError::Other(Refused::Failed(_))));
-    assert_eq!(server.value("postgres", "SELECT array_agg(id) FROM refunds"), "{1}");
+    let server = PostgresServer::start();
+    let install = postgres::fenced::FencedTable::new("things").unwrap().strict().install_statements().join(";");
+    server.sql(
+        "postgres",
+        &format!(
+            "CREATE TABLE things AS SELECT -2::smallint AS a, '\\x00ff'::bytea AS b, 9007199254740993 AS c, true AS d, \
+             E'it''s \\\\ 계좌 $1' AS e, 'abababab-abab-abab-abab-abababababab'::uuid AS f, 0.1::float AS g; \
+             ALTER TABLE things ADD PRIMARY KEY (a); {install}; \
+             ALTER DATABASE postgres SET standard_conforming_strings = off"
+        ),
+    );
+    let pool = PgPool::connect(&server.url("postgres")).await.unwrap();
+    let lease = take(&open("key-types").await, "things").await;
+    let row = Row::new(&lease, "things").key("a", -2_i16).key("b", vec![0_u8, 255]).key("c", 9_007_199_254_740_993_i64);
+    let row = row.key("d", true).key("e", r"it's \ 계좌 $1").key("f", Uuid([0xab; 16])).key("g", 0.1);
+    fenced(&pool, &[row], async |_| Ok::<_, Error>(())).await.unwrap();
+    assert_eq!(server.value("postgres", "SELECT fence FROM things"), lease.fence().to_string());
 }

@@ -1,4 +1,4 @@
-//! Gives the named rows their new fences, and begins the transaction of the work.
+//! Decides when to repeat an advance that has met a locked row or a conflict.
 //!
 //! # Design
 //!
@@ -14,14 +14,9 @@
 use std::time::Duration;
 
 use fencepost_core::clock::{self, BootClock, Clock, Moment};
-use sqlx::{Pool, Transaction};
+use sqlx::Pool;
 
-use super::{
-    Database, Error, Row,
-    checkout::Checkout,
-    database::{Advance, sql},
-    row::{self, Advanced},
-};
+use super::{Database, Error, checkout::Checkout, database::NotBegun};
 
 /// How often the advance is repeated after a deadlock or a serialization failure.
 const CONFLICT_RETRIES: u32 = 4;
@@ -30,77 +25,38 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 /// Short enough for callers that give up after a second.
 const WARN_AFTER: Duration = Duration::from_millis(500);
 
-/// The transaction of the work, after the advance has committed.
-pub(super) struct Begun<'c, DB: Database> {
-    pub(super) transaction: Transaction<'c, DB>,
-    pub(super) advanced: Vec<Advanced<DB>>,
-}
-
 /// The tries to advance the rows of one call.
-pub(super) struct Tries<'r, 'l, DB: Database> {
-    rows: &'r [Row<'l, DB>],
-    /// The row that the last try has reached.
-    current: &'r Row<'l, DB>,
-    conflicts: u32,
+pub(super) struct Tries {
     /// How long the next try waits for a locked row.
-    wait: Duration,
+    pub(super) wait: Duration,
+    conflicts: u32,
     first_timeout: Option<Moment>,
     has_warned: bool,
 }
 
-impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
-    pub(super) fn new(rows: &'r [Row<'l, DB>]) -> Result<Self, Error> {
-        let Some(current) = rows.first() else {
-            return Err(Error::Invalid(
-                "`fenced` was called with no rows; name at least the one that the lock protects".to_owned(),
-            ));
-        };
-        Ok(Self { rows, current, conflicts: 0, wait: FIRST_WAIT, first_timeout: None, has_warned: false })
-    }
-
-    pub(super) async fn advance<'c>(&mut self, checkout: &'c mut Checkout<DB>) -> Result<Begun<'c, DB>, Error> {
-        let leases = row::leases(self.rows);
-        let mut transaction = checkout.begin().await.map_err(refuse_open_transaction::<DB>)?;
-
-        let mut advanced: Vec<Advanced<DB>> = Vec::new();
-        for row in self.rows {
-            self.current = row;
-            let same_table =
-                self.rows[..advanced.len()].iter().position(|other| other.address.table == row.address.table);
-            let advance = Advance {
-                row: &row.address,
-                earlier: same_table.map(|place| &advanced[place].plan),
-                lease: row::leases(std::slice::from_ref(row)),
-                work_leases: (advanced.len() + 1 == self.rows.len()).then(|| leases.clone()),
-                wait: self.wait,
-            };
-            let plan = DB::prepare_advance(&mut transaction, advance).await?;
-            advanced.push(row.advance(&mut transaction, plan).await?);
-        }
-
-        let shows_writer = advanced.iter().any(|row| DB::shows_writer(&row.plan));
-        DB::begin_work(&mut transaction, leases, shows_writer).await?;
-        Ok(Begun { transaction, advanced })
+impl Tries {
+    pub(super) fn new() -> Self {
+        Self { wait: FIRST_WAIT, conflicts: 0, first_timeout: None, has_warned: false }
     }
 
     /// Waits until the next try is due: not at all after a conflict, and for a pause after a try that has timed out on
-    /// a locked row. Any other `error` is final, and so is the end of the user's own timeout.
-    pub(super) async fn pause_after(&mut self, error: Error, pool: &Pool<DB>) -> Result<(), Error> {
-        // The last writes of an older holder must not make the present one fail.
-        if error.is_conflict() && self.conflicts < CONFLICT_RETRIES {
-            self.conflicts += 1;
-            return Ok(());
-        }
-        if !matches!(&error, Error::Database(sqlx::Error::Database(reply)) if DB::is_end_of_wait(&**reply)) {
-            self.current.warn_if_not_strict(&error);
-            return Err(error);
-        }
+    /// a locked row. Any other `failure` is final, and so is the end of the user's own timeout.
+    pub(super) async fn pause_after<DB: Database>(&mut self, failure: NotBegun, pool: &Pool<DB>) -> Result<(), Error> {
+        let obstacle = match failure {
+            NotBegun::Blocked(obstacle) => obstacle,
+            // The last writes of an older holder must not make the present one fail.
+            NotBegun::Failed(error) if error.is_conflict() && self.conflicts < CONFLICT_RETRIES => {
+                self.conflicts += 1;
+                return Ok(());
+            }
+            NotBegun::Failed(error) => return Err(error),
+        };
 
         let now = BootClock.now();
         let waited = FIRST_WAIT + now.since(*self.first_timeout.get_or_insert(now));
         if waited >= WARN_AFTER && !self.has_warned {
             self.has_warned = true;
-            self.current.warn_of_row_lock();
+            tracing::warn!("`fenced` is waiting, because {}", fencepost_core::secret::masked(&obstacle));
         }
 
         let mut checkout = Checkout::acquire(pool).await?;
@@ -112,18 +68,6 @@ impl<'r, 'l, DB: Database> Tries<'r, 'l, DB> {
         self.wait = next_wait(self.wait, waited, left);
         Ok(())
     }
-}
-
-/// The advance's commit would also commit what somebody has left open on the pool's connection.
-fn refuse_open_transaction<DB: Database>(error: sqlx::Error) -> Error {
-    if !error.as_database_error().is_some_and(DB::is_open_transaction) {
-        return error.into();
-    }
-    Error::Invalid(
-        "a transaction is open on a connection of the pool, so the work has not run, and that transaction is rolled \
-         back; begin transactions with `pool.begin()`, and never with a BEGIN statement on the pool"
-            .to_owned(),
-    )
 }
 
 /// How long the next try may wait for the row. This grows without a limit, so that some try outlasts any queue for the
@@ -139,14 +83,14 @@ fn next_wait(wait: Duration, waited: Duration, left: Duration) -> Duration {
 
 /// The time until the first of the user's own timeouts. Fails as the server would if that is over.
 async fn time_left<DB: Database>(db: &mut DB::Connection, waited: Duration) -> Result<Duration, Error> {
-    let settings = DB::run(db, vec![sql(DB::READ_TIMEOUTS)]).await?.concat();
+    let settings = DB::run_text(db, DB::READ_TIMEOUTS.to_owned()).await?;
     let timeouts = settings.into_iter().zip(DB::RAISE_TIMEOUTS);
     let first = timeouts.filter_map(|(ms, fail)| Some((ms.filter(|ms| *ms > 0)?, fail))).min();
     let Some((ms, fail)) = first else { return Ok(Duration::MAX) };
 
     let left = Duration::from_millis(ms.unsigned_abs()).saturating_sub(waited);
     if left.is_zero() {
-        DB::run_text(db, fail).await?;
+        DB::run_text(db, (*fail).to_owned()).await?;
     }
     Ok(left)
 }

@@ -4,6 +4,7 @@ import fencepost.Fencepost;
 import fencepost.Lease;
 import fencepost.Options;
 import fencepost.SpringTransactions;
+import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Map;
@@ -20,6 +21,7 @@ import org.hibernate.ScrollableResults;
 import org.hibernate.Session;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.jdbc.datasource.DataSourceUtils;
 import org.springframework.mock.web.MockHttpServletRequest;
 import org.springframework.orm.jpa.JpaTransactionManager;
 import org.springframework.orm.jpa.JpaVendorAdapter;
@@ -113,6 +115,14 @@ final class OrmChecks {
     void listenersWithHibernate() throws Exception {
         useHibernate();
         runListeners();
+
+        transactions().executeWithoutResult(open -> {
+            Connection kept = DataSourceUtils.getConnection(pool);
+            afterCommit(() -> {
+                addOne(30, Shop.WAIT);
+                Check.equal(Shop.ask(kept, "SELECT 1"), "1");
+            });
+        });
     }
 
     void listenersWithJdbc() throws Exception {
@@ -189,19 +199,25 @@ final class OrmChecks {
         try (Lease lease = locks.lock("orders/20", Shop.WAIT)) {
             Options options = Shop.WAIT.lease(lease);
             locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(20)), options, connection -> {
-                TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
-                    @Override
-                    public void afterCommit() {
-                        Callbacks.unchecked(() -> addOne(20, options));
-                        db.execute("SELECT 1");
-                        Callbacks.unchecked(() -> addOne(20, options));
-                    }
+                afterCommit(() -> {
+                    addOne(20, options);
+                    db.execute("SELECT 1");
+                    addOne(20, options);
                 });
                 return null;
             });
         }
         Check.equal(Shop.total(20), 2);
         Check.equal(pool.getHikariPoolMXBean().getActiveConnections(), 0);
+    }
+
+    private static void afterCommit(Check.Step listener) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
+            @Override
+            public void afterCommit() {
+                Callbacks.unchecked(listener);
+            }
+        });
     }
 
     private void addOne(int id, Options options) throws SQLException, InterruptedException {

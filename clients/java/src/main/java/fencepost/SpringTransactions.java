@@ -71,11 +71,14 @@ public final class SpringTransactions {
         if (spring.isInTransaction() && !spring.hasTransactionEnded()) {
             throw JdbcTransaction.insideTransaction();
         }
-        if (!spring.hasChangedConnection()) {
+        // In a listener, the program may still have the connection of the transaction that has ended.
+        Object holder = resourceOf(pool);
+        boolean isInUse = holder != null && (Boolean) spring.call(CONNECTION_HOLDER, holder, "isOpen");
+        if (!isInUse && !spring.hasChangedConnection()) {
             EntityManagers.releaseConnections(spring);
         }
         // A DataSource that shares a connection can hand out a transaction that Spring doesn't know, and would end.
-        if (resourceOf(pool) == null) {
+        if (holder == null) {
             JdbcTransaction.begin(pool).close();
         }
     }

@@ -9,7 +9,7 @@ import time
 import traceback
 from collections import Counter
 
-from benchmark import counts, fleet, history, hot, page, release, servers, transactions
+from benchmark import counts, fenced, fleet, history, hot, page, release, servers, transactions
 from benchmark.contenders import PEERS
 
 
@@ -42,6 +42,12 @@ def _parser() -> argparse.ArgumentParser:
     command.add_argument("--clients", type=_positive, default=transactions.CLIENTS)
     command.add_argument("--rounds", type=_positive, default=transactions.ROUNDS)
     command.add_argument("--seconds", type=float, default=transactions.SECONDS, help="for each method and round")
+
+    command = commands.add_parser("fenced", help="print fenced transactions a second", description=fenced.__doc__)
+    command.set_defaults(run=_fenced)
+    command.add_argument("--only", nargs="+", choices=fenced.LANGUAGES, default=list(fenced.LANGUAGES))
+    command.add_argument("--rounds", type=_positive, default=fenced.ROUNDS)
+    command.add_argument("--seconds", type=float, default=fenced.SECONDS, help="for each of the 24 runs of a round")
 
     command = commands.add_parser("counts", help="print what the server does for single hand-overs")
     command.set_defaults(run=_counts)
@@ -101,6 +107,11 @@ def _hot(options: argparse.Namespace) -> None:
 def _transactions(options: argparse.Namespace) -> None:
     with servers.start("postgres") as server:
         print(transactions.report(server.url, options.clients, options.rounds, options.seconds).strip())
+
+
+def _fenced(options: argparse.Namespace) -> None:
+    for table in fenced.report(options.only, options.rounds, options.seconds):
+        print(table.strip(), end="\n\n", flush=True)
 
 
 def _counts(options: argparse.Namespace) -> None:

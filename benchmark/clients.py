@@ -29,7 +29,6 @@ from benchmark.worker import Worker, program
 WORKERS = Path(__file__).parent / "workers"
 CURATOR = ["curator-client", "curator-framework", "curator-recipes", "guava"]
 ZOOKEEPER = ["zookeeper", "zookeeper-jute", "netty-all", "slf4j-api", "slf4j-nop"]
-JARS = [f"/usr/share/java/{name}.jar" for name in ["gson", *CURATOR, *ZOOKEEPER]]
 
 # Takes the library and the URL of the server.
 Start = Callable[[str, str], contextlib.AbstractContextManager[Worker]]
@@ -51,36 +50,43 @@ def python(library: str, url: str, style: str = "threads") -> contextlib.closing
 
 def node(library: str, url: str) -> contextlib.closing[Worker]:
     """Start `fencepost` with its private service, or `redis-semaphore`."""
-    script = f"{_node_project().name}/worker.mjs"
+    script = f"{node_project().name}/worker.mjs"
     return contextlib.closing(Worker(["node", script, library, url, program("fencepost")]))
 
 
 def java(library: str, url: str) -> contextlib.closing[Worker]:
     """Start `fencepost` or `reentrant` with its private service, `bare` commands on Redis, or `curator`."""
-    folder = _java_project().name
-    class_path = ":".join([folder, f"{folder}/*", *JARS])
+    class_path = java_class_path("Worker", CURATOR + ZOOKEEPER)
     return contextlib.closing(Worker(["java", "-cp", class_path, "Worker", library, url, program("fencepost")]))
 
 
 @functools.cache
-def _node_project() -> tempfile.TemporaryDirectory[str]:
-    """Install the packed client beside its peer."""
+def node_project(source: str = ".") -> tempfile.TemporaryDirectory[str]:
+    """Install the packed client of this source tree beside the workers and their libraries."""
     folder = tempfile.TemporaryDirectory()
     shutil.copytree(WORKERS, folder.name, dirs_exist_ok=True)
-    _run("scripts/packaging/pack-npm", folder.name)
+    _run(f"{source}/scripts/packaging/pack-npm", folder.name)
     flags = ["--no-save", "--prefer-offline", "--ignore-scripts", "--no-audit", "--no-fund"]
     _run("npm", "install", "--prefix", folder.name, *flags, *Path(folder.name).glob("*.tgz"))
     return folder
 
 
+def java_class_path(worker: str, libraries: list[str], source: str = ".") -> str:
+    """Return the class path of a worker with the client of this source tree, and these libraries from Debian."""
+    jars = [f"/usr/share/java/{name}.jar" for name in ["gson", *libraries]]
+    if missing := [jar for jar in jars if not os.path.exists(jar)]:
+        packages = "libcurator-recipes-java libgoogle-gson-java libhikaricp-java libpostgresql-jdbc-java"
+        raise RuntimeError(f"{missing[0]} is missing: on Debian, the workers for Java need {packages}")
+    folder = _java_project(worker, ":".join(jars), source).name
+    return ":".join([folder, f"{folder}/*", *jars])
+
+
 @functools.cache
-def _java_project() -> tempfile.TemporaryDirectory[str]:
+def _java_project(worker: str, jars: str, source: str) -> tempfile.TemporaryDirectory[str]:
     """Pack the client, and compile the worker."""
-    if not all(map(os.path.exists, JARS)):
-        raise RuntimeError("Curator or Gson is missing: on Debian, install libcurator-recipes-java libgoogle-gson-java")
     folder = tempfile.TemporaryDirectory()
-    _run("scripts/packaging/pack-jar", folder.name)
-    _run("javac", "-cp", ":".join([f"{folder.name}/*", *JARS]), "-d", folder.name, WORKERS / "Worker.java")
+    _run(f"{source}/scripts/packaging/pack-jar", folder.name)
+    _run("javac", "-cp", f"{folder.name}/*:{jars}", "-d", folder.name, WORKERS / f"{worker}.java")
     return folder
 
 

@@ -40,7 +40,7 @@ class PostgresSteps(Steps):
 
     def advance(self) -> None:
         """See `Steps`."""
-        rows = list(self._rows())
+        rows = self._advanced_rows = list(self._rows())
         first = next(row for row in rows if "table" in row)
         self._schema = f"{self.database.quoted(first['schema'])}." if first["schema"] else ""
         self._table = ".".join(filter(None, (first["schema"], first["table"])))
@@ -71,6 +71,9 @@ class PostgresSteps(Steps):
     def check(self) -> list[Doubt]:
         """See `Steps`."""
         doubts = json.loads(self._call_after_work("check_rows") or "{}")
+        # An ORM's query can now find rows whose keys the function has not got, since they were missing.
+        if self._block.missing_ok and (rows := list(self._rows())) != self._advanced_rows:
+            self._judge(rows)
         return [Doubt(lock, reason) for lock, reason in doubts.items()]
 
     def explain(self, error: Exception) -> Error | None:
@@ -106,6 +109,12 @@ class PostgresSteps(Steps):
             if has_code(error, _codes.BUSY):
                 raise nested_block(diagnostic(error, "detail")) from error
             raise
+
+    def _judge(self, rows: Sequence[dict[str, Any]]) -> None:
+        """Raise if the tables refuse these rows to their locks. It tries an advance, and undoes it."""
+        self.database.execute("SAVEPOINT fencepost_judged")
+        self.database.execute(self._statement("advance_rows"), [json.dumps({"rows": rows, "shares_lease": False})])
+        self.database.execute("ROLLBACK TO SAVEPOINT fencepost_judged")
 
     def _call_after_work(self, name: str) -> Any:
         """Call a function, but first warn or raise if the block has ended its transaction."""

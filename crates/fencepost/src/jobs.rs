@@ -43,6 +43,7 @@ mod loaded;
 mod order;
 mod recording;
 mod replaced;
+mod stderr;
 mod successes;
 pub(crate) mod tick_log;
 mod trial;
@@ -143,6 +144,14 @@ pub struct Job {
     refusal: Option<Refusal>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     crontabs: Vec<Noted>,
+    /// The absolute path of the crontab that ran its last tick. Older hosts drop it when they write the record.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crontab: Option<String>,
+    /// From the tick log: how many more runs the last tick that has begun may have.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub attempts_left: Option<u32>,
     /// From the tick log: the last pause, which may be over.
     #[serde(skip)]
     pause: Option<Pause>,
@@ -268,6 +277,7 @@ impl Jobs {
 
         for run in job.runs.iter_mut().chain(&mut job.last_success) {
             run.attempt = run.shown_attempt.take().or(run.attempt);
+            run.stderr = run.stderr.as_deref().map(stderr::without_colours); // older hosts store them
         }
         Ok(job)
     }
@@ -347,6 +357,13 @@ impl Job {
     /// Parses the job's schedule. Returns `None` if it has none, or if this host does not know its time zone.
     pub fn parsed_schedule(&self) -> Option<Schedule> {
         Schedule::lenient(self.schedule.as_ref()?, self.time_zone.as_ref()?).ok()
+    }
+
+    /// For the service: who has ended the last pause early, and when, in milliseconds since 1970.
+    #[doc(hidden)]
+    pub fn resumed(&self) -> Option<(&str, u64)> {
+        let pause = self.pause.as_ref()?;
+        Some((pause.resumed_by.as_deref()?, pause.until_unix_ms))
     }
 
     fn new(name: &LockName) -> Self {

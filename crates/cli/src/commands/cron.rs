@@ -37,7 +37,13 @@ mod unversioned;
 mod users;
 
 use std::{
-    collections::BTreeMap, convert::Infallible, future::pending, path::PathBuf, pin::pin, rc::Rc, time::Duration,
+    collections::BTreeMap,
+    convert::Infallible,
+    future::pending,
+    path::{Path, PathBuf},
+    pin::pin,
+    rc::Rc,
+    time::Duration,
 };
 
 use clap::Args;
@@ -162,13 +168,20 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
         let report = Report::new(global, &cron.file);
         #[cfg(feature = "serve")]
         let report = report.listen(cron.http).await?;
-        let host = Host::new(global, launcher);
+        let host = Host::new(global, launcher, recorded_path(&cron.file));
         let ending = cron.serve(&host, &report, signals, source, crontab).await;
         if let Some(locks) = host.locks.get() {
             locks.close().await;
         }
         Ok(ending)
     })
+}
+
+/// The path by which an operator can run a line again. A pipe such as `/dev/stdin` has none.
+fn recorded_path(file: &Path) -> Option<String> {
+    const MAX_BYTES: usize = 500;
+    let path = std::path::absolute(file).ok().filter(|path| !path.starts_with("/dev") && !path.starts_with("/proc"))?;
+    path.into_os_string().into_string().ok().filter(|path| path.len() <= MAX_BYTES)
 }
 
 /// The jobs that this process starts. Dropping a sender ends its job after the current run.

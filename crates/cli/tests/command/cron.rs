@@ -134,6 +134,18 @@ fn a_whole_line_runs_with_its_variables_and_input_and_a_reload_changes_the_jobs(
 }
 
 #[test]
+fn the_record_of_a_named_job_has_the_path_of_its_crontab() {
+    let world = World::new();
+    write(&world, "# fencepost: --name a\n* * * * * * false\n");
+    let host = Host::start(&world, &[]);
+    host.await_log("a: failed");
+    let job = tokio::runtime::Runtime::new()
+        .unwrap()
+        .block_on(async { fencepost::Locks::open(&world.store).await.unwrap().jobs().get("a").await.unwrap() });
+    assert_eq!(job.crontab.map(PathBuf::from), Some(path(&world)));
+}
+
+#[test]
 fn a_stopped_run_is_no_success_and_the_next_host_joins_its_tick() {
     let world = World::new();
     let command =

@@ -26,6 +26,18 @@ impl Jobs {
     /// # Cancel safety
     /// If you drop the future, the job may or may not have been paused.
     pub async fn pause(&self, name: &str, span: Duration, reason: Option<&str>) -> Result<Pause, Error> {
+        self.pause_as(None, name, span, reason).await
+    }
+
+    /// For the service: like [`pause`](Jobs::pause), and records the client that has asked for it.
+    #[doc(hidden)]
+    pub async fn pause_as(
+        &self,
+        client: Option<&str>,
+        name: &str,
+        span: Duration,
+        reason: Option<&str>,
+    ) -> Result<Pause, Error> {
         let name = LockName::new(name)?;
         let span = Ttl::called("pause", span)?.get();
         let reason = Note::new(reason)?.reason;
@@ -45,8 +57,8 @@ impl Jobs {
         };
 
         let until_unix_ms = now + span.as_millis() as u64;
-        let pause =
-            Pause { by: (*self.client.claimant).clone(), reason, until_unix_ms, inherited_from: None, missed_unix_ms };
+        let by = Pause::author(&self.client.claimant, client);
+        let pause = Pause { by, reason, until_unix_ms, inherited_from: None, missed_unix_ms, resumed_by: None };
         let mut set = |tick_log: &mut TickLog| {
             tick_log.set_pause(&pause, &schedule, &time_zone);
             true
@@ -63,8 +75,14 @@ impl Jobs {
     /// # Cancel safety
     /// If you drop the future, the pause may or may not have ended.
     pub async fn resume(&self, name: &str) -> Result<bool, Error> {
+        self.resume_as(&Pause::author(&self.client.claimant, None).to_string(), name).await
+    }
+
+    /// For the service: like [`resume`](Jobs::resume), and records `by` in place of this process.
+    #[doc(hidden)]
+    pub async fn resume_as(&self, by: &str, name: &str) -> Result<bool, Error> {
         let cell = TickLog::cell(&self.client, &LockName::new(name)?)?;
-        TickLog::edit(&cell, &mut |tick_log| tick_log.end_pause(wall_unix_ms(cell.clock()))).await
+        TickLog::edit(&cell, &mut |tick_log| tick_log.resume(wall_unix_ms(cell.clock()), by)).await
     }
 
     /// For `fencepost break`: how many more runs the last tick that has begun may have. `None` for an older

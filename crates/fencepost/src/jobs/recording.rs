@@ -10,7 +10,7 @@ use fencepost_core::{
 };
 use tokio::sync::oneshot;
 
-use super::{Job, Jobs, Outcome, Run};
+use super::{Job, Jobs, Outcome, Run, stderr::last_lines};
 use crate::{
     calendar::Schedule,
     cell::Edit,
@@ -31,8 +31,6 @@ pub(super) const SAVE_WITHIN: Duration = Duration::from_secs(5);
 const MAX_REASON_CHARS: usize = 1000;
 /// How long a success waits for the record of its start.
 const START_WITHIN: Duration = Duration::from_secs(2);
-const MAX_STDERR_LINES: usize = 20;
-const MAX_STDERR_BYTES: usize = 2048;
 
 /// The record of a run that is in progress, created by [`Lease::record_run`](crate::Lease::record_run).
 ///
@@ -102,7 +100,14 @@ type End = (Outcome, Details);
 pub(crate) enum Timing {
     Unknown,
     Period(Duration),
-    Tick { schedule: Schedule, allowed_delay: Option<Duration>, tick_unix_ms: u64, attempt: u32, shown_attempt: u32 },
+    Tick {
+        schedule: Schedule,
+        allowed_delay: Option<Duration>,
+        tick_unix_ms: u64,
+        attempt: u32,
+        shown_attempt: u32,
+        crontab: Option<String>,
+    },
 }
 
 impl Timing {
@@ -112,8 +117,12 @@ impl Timing {
             Self::Period(period) => {
                 (job.period_ms, job.schedule, job.time_zone, job.allowed_delay_ms) =
                     (Some(millis(*period)), None, None, None);
+                job.crontab = None;
             }
-            Self::Tick { schedule, allowed_delay, .. } => job.set_schedule(schedule, *allowed_delay),
+            Self::Tick { schedule, allowed_delay, crontab, .. } => {
+                job.set_schedule(schedule, *allowed_delay);
+                job.crontab.clone_from(crontab);
+            }
         }
     }
 }
@@ -220,8 +229,9 @@ impl Recording {
 
     /// Attaches the end of the run's stderr, which is recorded unless the run succeeds.
     ///
-    /// The last 20 lines are kept, up to 2 KiB in total, for five runs of each job. Every client of the store can read
-    /// them, so leave this out if they may contain secrets.
+    /// The last 20 lines are kept, up to 2 KiB in total, for five runs of each job. They lose their colour codes, and
+    /// if they are all part of a stack trace, the error above it replaces the first ones. Every client of the store can
+    /// read them, so leave this out if they may contain secrets.
     pub fn with_stderr(mut self, stderr: &str) -> Self {
         self.details.stderr = last_lines(stderr);
         self
@@ -291,16 +301,6 @@ impl RunNote {
         let save = async { self.jobs.record(&self.name)?.update(replace).await?.settled("the record of the job") };
         self.jobs.try_to_save(&self.name, save).await;
     }
-}
-
-/// Replaces control characters, which JSON would make six times as long.
-fn last_lines(text: &str) -> Option<String> {
-    let plain = |line: &str| line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}");
-    let lines = text.split(['\n', '\r']).filter(|line| !line.trim().is_empty());
-    let mut lines: Vec<_> = lines.rev().take(MAX_STDERR_LINES).map(plain).collect();
-    lines.reverse();
-    let text = lines.join("\n");
-    (text.len().saturating_sub(MAX_STDERR_BYTES)..text.len()).find_map(|start| text.get(start..)).map(str::to_owned)
 }
 
 /// The task behind a [`Recording`]. It saves the start, and saves the end as soon as that arrives through `ended`.

@@ -123,6 +123,7 @@ impl Jobs {
                 until_unix_ms: tick + 1,
                 inherited_from: None,
                 missed_unix_ms: None,
+                resumed_by: None,
             });
             let mut follow_successor = |tick_log: &mut TickLog| {
                 if tick_log.pause().map(|pause| pause.until_unix_ms) == mark.paused_until_unix_ms {

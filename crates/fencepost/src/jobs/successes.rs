@@ -7,6 +7,7 @@
 //! result.
 
 use fencepost_core::{
+    clock::wall_unix_ms,
     error::{Error, ErrorKind},
     name::LockName,
 };
@@ -15,7 +16,8 @@ use super::{Job, Jobs, Outcome, Run, TickLog};
 use crate::cell::Edit;
 
 impl Jobs {
-    /// Adds what only the tick log has: the successes of vanished runs, the pause and the highest tick.
+    /// Adds what only the tick log has: the successes of vanished runs, the pause, the attempts that are left
+    /// and the highest tick.
     pub(super) async fn add_from_tick_log(&self, name: &LockName, job: &mut Job) -> Result<(), Error> {
         let has_vanished = |run: &Run| run.outcome == Outcome::Vanished && run.tick_unix_ms.is_some();
         if job.schedule.is_none() && !job.runs.iter().any(has_vanished) {
@@ -28,6 +30,7 @@ impl Jobs {
         };
         job.take_successes(&tick_log, has_vanished);
         job.pause = tick_log.pause();
+        job.attempts_left = tick_log.attempts_left(wall_unix_ms(&*self.client.clock));
         job.highest_tick_unix_ms = tick_log.highest_tick();
         job.previous_schedule = tick_log.previous_schedule();
         Ok(())

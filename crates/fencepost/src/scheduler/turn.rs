@@ -84,8 +84,14 @@ impl TickTurn {
 
     /// Records the start of this run in the job's [history](crate::jobs). The write happens in the background.
     pub fn record_run(&self) -> Recording {
+        self.record_run_of(None)
+    }
+
+    /// For `fencepost cron`: also records the path of the job's crontab.
+    #[doc(hidden)]
+    pub fn record_run_of(&self, crontab: Option<&str>) -> Recording {
         self.lease.state.note_scheduled_run();
-        Recording::start(self.settings.name.clone(), self.lease.clone(), self.fence, self.timing())
+        Recording::start(self.settings.name.clone(), self.lease.clone(), self.fence, self.timing(crontab))
     }
 
     /// Stores how the attempt ended, so that other hosts know whether to repeat it. Call it before you release the
@@ -201,7 +207,7 @@ impl TickTurn {
     /// If you drop the future, the history may lack this run.
     pub async fn detach(self) {
         let jobs = Jobs { client: self.settings.client.clone() };
-        jobs.start_detached(&self.settings.name, &self.lease, self.fence, &self.timing(), &self.by).await;
+        jobs.start_detached(&self.settings.name, &self.lease, self.fence, &self.timing(None), &self.by).await;
     }
 
     pub(super) fn reporting_to(self, has_failed: Arc<AtomicBool>) -> Self {
@@ -214,7 +220,7 @@ impl TickTurn {
         tick_log.while_closing().patient_for(tick_log.raw.outage_limit.max(lasts))
     }
 
-    fn timing(&self) -> Timing {
+    fn timing(&self, crontab: Option<&str>) -> Timing {
         let Self { settings, tick_unix_ms, attempt, .. } = self;
         Timing::Tick {
             schedule: settings.schedule.clone(),
@@ -222,6 +228,7 @@ impl TickTurn {
             tick_unix_ms: *tick_unix_ms,
             attempt: attempt.counted,
             shown_attempt: self.attempt(),
+            crontab: crontab.map(str::to_owned),
         }
     }
 }

@@ -120,6 +120,21 @@ async fn a_tick_log_keeps_its_pause_and_every_field_of_its_ticks() {
 }
 
 #[tokio::test]
+async fn a_job_keeps_its_crontab_and_who_has_paused_and_resumed_it() {
+    let labels = json!([["client", "ada at 10.0.0.7"], ["reason", "repair"], ["resumed", "bob at 10.0.0.8"]]);
+    let pause = json!({
+        "tick_unix_ms": 1500, "attempt": 0, "schedule": "0 * * * *", "time_zone": "UTC", "grant": 7, "end": null,
+        "by": {"host": "vm", "pid": 7, "user": "root", "labels": labels},
+    });
+    let job = json!({"name": "a", "runs": [], "schedule": "0 * * * *", "time_zone": "UTC", "crontab": "/etc/crontab"});
+    let locks = store_with("operated", &[("job/a", job), ("ticks/a", json!({"ticks": [pause]}))]).await;
+
+    let job = locks.jobs().get("a").await.unwrap();
+    assert_eq!(job.health(0).pause.unwrap().by.to_string(), "root@vm pid 7 client=ada at 10.0.0.7");
+    assert_eq!((job.crontab.as_deref(), job.resumed()), (Some("/etc/crontab"), Some(("bob at 10.0.0.8", 1500))));
+}
+
+#[tokio::test]
 async fn a_fenced_file_and_a_fenced_object_keep_their_fences() {
     let folder = tempfile::tempdir().unwrap();
     for (name, text) in [

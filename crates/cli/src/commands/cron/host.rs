@@ -12,6 +12,8 @@ use crate::{arguments::Global, output::exit, running::supervisor::Launcher};
 pub(super) struct Host<'a> {
     pub(super) global: &'a Global,
     pub(super) launcher: &'a Launcher<'a>,
+    /// The path of the crontab, for the records of its ticks.
+    pub(super) path: Option<String>,
     /// Set when the store is open.
     pub(super) locks: SetOnce<Locks<Efficiency>>,
     /// The last version of the file that this host has compared with the store.
@@ -23,10 +25,11 @@ pub(super) struct Host<'a> {
 }
 
 impl<'a> Host<'a> {
-    pub(super) fn new(global: &'a Global, launcher: &'a Launcher<'a>) -> Self {
+    pub(super) fn new(global: &'a Global, launcher: &'a Launcher<'a>, path: Option<String>) -> Self {
         Self {
             global,
             launcher,
+            path,
             locks: SetOnce::new(),
             compared: watch::Sender::default(),
             stop: SetOnce::new(),

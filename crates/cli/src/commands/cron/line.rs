@@ -90,7 +90,7 @@ impl Line<'_> {
                 let tick = display::instant(turn.tick_unix_ms());
                 let attempts = self.entry.attempts();
                 self.log(Level::INFO, &format!("runs the tick {tick}, attempt {} of {attempts}", turn.attempt()));
-                (turn.tick_unix_ms(), turn.attempt(), turn.record_run())
+                (turn.tick_unix_ms(), turn.attempt(), turn.record_run_of(self.host.path.as_deref()))
             }
             Trigger::Manual { job, tick_unix_ms, .. } => {
                 (*tick_unix_ms, job.manual_attempt(*tick_unix_ms).await, lease.record_run(None))

@@ -33,7 +33,7 @@ const WAIT: Duration = Duration::from_secs(2);
 pub(super) fn run(global: &Global, mut crontab: Crontab, name: &str, fenced: bool) -> Ending {
     let Some(entry) = crontab.entries.remove(name) else { return unknown(&crontab, name) };
     Launcher::supervise(global, async |launcher, signals| {
-        let host = Host::new(global, launcher);
+        let host = Host::new(global, launcher, None);
         let ending = run_line(&host, signals, Rc::new(entry), fenced).await;
         if let Some(locks) = host.locks.get() {
             locks.close().await;

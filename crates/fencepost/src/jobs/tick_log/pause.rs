@@ -6,7 +6,7 @@
 //! run anyway. Older logs can have several copies of that entry, in any place. Rejected: holding the job's lock, which
 //! must wait for a running job, ends with its process on some stores, and starts the missed tick at its end.
 
-use fencepost_core::claim::Claimant;
+use fencepost_core::{claim::Claimant, error::one_line};
 use serde::{Deserialize, Serialize};
 
 use super::{Dropped, Entry, TickLog};
@@ -20,12 +20,16 @@ const REASON: &str = "reason";
 const MISSED: &str = "missed";
 /// The label with the job from which the pause was copied.
 const INHERITED: &str = "inherited";
+/// The label with the client for which the service has set the pause.
+const CLIENT: &str = "client";
+/// The label that says who has ended the pause early.
+const RESUMED: &str = "resumed";
 
 /// A pause, during which all hosts skip a job's ticks. Created by [`Jobs::pause`](crate::jobs::Jobs::pause).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Pause {
-    /// The process that paused the job.
+    /// The process that paused the job. If that is the HTTP service, its label `client` says who asked for it.
     pub by: Claimant,
     /// The reason, if one was given.
     pub reason: Option<String>,
@@ -36,6 +40,16 @@ pub struct Pause {
     pub inherited_from: Option<String>,
     /// The tick for which the job was overdue at the start. That counts again after the end.
     pub(crate) missed_unix_ms: Option<u64>,
+    /// Who has ended it early.
+    pub(crate) resumed_by: Option<String>,
+}
+
+impl Pause {
+    /// The value of [`by`](Self::by) for a process that acts for `client`, or else for itself.
+    pub(crate) fn author(process: &Claimant, client: Option<&str>) -> Claimant {
+        let labels = Vec::from_iter(client.map(|client| (CLIENT.to_owned(), one_line(client))));
+        Claimant { labels, ..process.clone() }
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -51,16 +65,18 @@ impl TickLog {
         let Entry { by, tick_unix_ms, .. } = self.pause.as_ref()?;
         let reason = by.label(REASON).map(str::to_owned);
         Some(Pause {
-            by: Claimant { labels: Vec::new(), ..by.clone() },
+            by: Pause::author(by, by.label(CLIENT)),
             reason,
             until_unix_ms: *tick_unix_ms,
             inherited_from: by.label(INHERITED).map(str::to_owned),
             missed_unix_ms: by.label(MISSED).and_then(|tick| tick.parse().ok()),
+            resumed_by: by.label(RESUMED).map(str::to_owned),
         })
     }
 
     pub(crate) fn set_pause(&mut self, pause: &Pause, schedule: &str, time_zone: &str) {
         let labels = [
+            (CLIENT, pause.by.label(CLIENT).map(str::to_owned)),
             (REASON, pause.reason.clone()),
             (MISSED, pause.missed_unix_ms.map(|tick| tick.to_string())),
             (INHERITED, pause.inherited_from.clone()),
@@ -85,6 +101,16 @@ impl TickLog {
         let Some(pause) = self.pause.as_mut().filter(|pause| pause.tick_unix_ms > now_unix_ms) else { return false };
         pause.tick_unix_ms = between_ticks(now_unix_ms);
         true
+    }
+
+    /// Like [`end_pause`](Self::end_pause), and records who has asked for it.
+    pub(crate) fn resume(&mut self, now_unix_ms: u64, by: &str) -> bool {
+        let was_paused = self.end_pause(now_unix_ms);
+        if let Some(pause) = self.pause.as_mut().filter(|_| was_paused) {
+            pause.by.labels.retain(|(name, _)| name != RESUMED);
+            pause.by.labels.push((RESUMED.to_owned(), one_line(by)));
+        }
+        was_paused
     }
 }
 

@@ -38,7 +38,7 @@ class GlobalCache extends Cache {
 describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
   it("node: Drizzle's cache answers no read under a lock, and is invalidated after the commit", async (test) => {
     const { locks, pool, url, total } = await openShop(test);
-    const sql = postgres(url, { idle_timeout: 1 });
+    const sql = postgres(url, { idle_timeout: 1, onnotice() {} });
     const onPostgresJs = drizzleOnPostgresJs(sql, { cache: new GlobalCache() }) as never;
     for (const db of [drizzle(pool, { cache: new GlobalCache() }), onPostgresJs]) {
       const read = async (from: Pick<typeof db, "select">) =>
@@ -201,11 +201,8 @@ describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
     const [holder, client] = [await pool.connect(), await pool.connect()];
     for (const each of [holder, client]) await each.query("BEGIN");
     await transactionLock(holder, "busy");
-    const kysely = new Kysely({
-      dialect: new PostgresDialect({
-        pool: { connect: async () => Object.create(client, { release: { value() {} } }), end: async () => {} } as never,
-      }),
-    });
+    const connect = async () => ({ query: client.query.bind(client), release() {} });
+    const kysely = new Kysely({ dialect: new PostgresDialect({ pool: { connect } as never }) });
     const wrappers = [
       client,
       drizzle(client),
@@ -228,10 +225,10 @@ describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
       wrappers.flatMap(() => ["busy", "taken"]),
     );
 
-    const first = transactionLock(client, "busy", { waitMs: 100 });
+    const first = transactionLock(client, "busy");
     const left = assert.rejects(transactionLock(client, ["c", "d"]), /no transaction is open/);
     await eventually(async () => (await holder.query("SELECT FROM pg_locks WHERE NOT granted")).rowCount === 1);
-    await Promise.all([client.query("ROLLBACK; BEGIN"), assert.rejects(first), left]);
+    await Promise.all([client.query("ROLLBACK; BEGIN"), holder.query("ROLLBACK"), assert.rejects(first), left]);
     assert.equal(
       (await client.query("SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()")).rowCount,
       0,
@@ -254,7 +251,7 @@ describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
     process.env.TZ = "America/St_Johns";
     test.after(() => void Object.assign(process.env, { TZ: "UTC" }));
     const key = { at: new Date("2030-01-01T01:02:03.004Z"), bytes: Buffer.from([0, 92, 255]), flag: true };
-    const sql = postgres(url, { idle_timeout: 1 });
+    const sql = postgres(url, { idle_timeout: 1, onnotice() {} });
     for (const [table, db] of Object.entries({ local: pool, utc: sql })) {
       await pool.query(
         `CREATE TABLE ${table}_time (at timestamp, bytes bytea, flag bool, PRIMARY KEY (at, bytes, flag))`,

@@ -93,7 +93,7 @@ const LIBRARIES = {
     };
   },
   "the manual's adapter"(url, settings) {
-    const db = pgPromise()({ connectionString: url, ...settings });
+    const db = pgPromise({ noWarnings: true })({ connectionString: url, ...settings });
     const adapter = adapterFor(db);
     const send = (handle: unknown, text: string) => (handle === adapter ? db : (handle as typeof db)).query(text);
     return {

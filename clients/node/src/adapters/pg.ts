@@ -18,6 +18,7 @@ import { failure } from "../errors.js";
 import { atEndOfLoan, workHasEnded } from "../loan.js";
 import { findServerError } from "../server-errors.js";
 import { IS_OUTSIDE } from "../sql.js";
+import { Turns } from "../turns.js";
 
 /** A connection of `pg`: a `Client`, or one from `pool.connect()`. */
 export interface PgConnection {
@@ -51,6 +52,8 @@ interface Cursor {
 const IN_USE = new WeakSet<object>();
 /** The clients that some work has got. Their transaction is open. */
 const LENT = new WeakSet<object>();
+/** Overlapping transaction locks wait here, because `pg` has deprecated its own queue. */
+const SENDERS = new Turns<object>();
 
 export const pg: Library = {
   adapterOf(db) {
@@ -79,7 +82,12 @@ export const pg: Library = {
 
 /** `hasEnded` tells that the library has given the connection to somebody else. */
 export function pgLockTarget(client: PgClient, hasEnded = () => false): LockTarget {
-  const send: SendStatement = (text) => (hasEnded() ? Promise.reject(outsideTransaction()) : sendTo(client, text));
+  const send: SendStatement = (text) =>
+    SENDERS.take(client, async (earlier) => {
+      await earlier;
+      if (hasEnded()) throw outsideTransaction();
+      return await sendTo(client, text);
+    });
   return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client) };
 }
 

@@ -100,6 +100,11 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    /// Names the client in the record of a break or a pause. Unlike its label, it cannot choose this text.
+    pub(crate) fn described(&self, access: &Access) -> String {
+        format!("{} at {}", access.token.as_deref().unwrap_or("a client"), self.name)
+    }
+
     /// The labels that name the client in listings: the name that it sent or else its address, and its token's name.
     pub(crate) fn labels(&self, name: Option<&str>, access: Access) -> Result<Vec<(&'static str, String)>, Problem> {
         let name = name.unwrap_or(&self.name);

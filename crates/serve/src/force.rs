@@ -88,7 +88,7 @@ pub(crate) async fn break_lock(
     access: Access,
     Body(Break { if_fence, if_holders, reason }): Body<Break>,
 ) -> Result<Json<Broken>, Problem> {
-    let by = format!("{} at {}", access.token.as_deref().unwrap_or("a client"), peer.name);
+    let by = peer.described(&access);
     let note = Note::new(reason.as_deref()).map_err(|error| Problem::field("reason", error.to_string()))?.by(&by);
     let answer = match if_holders {
         Some(_) if if_fence.is_some() => return Err(Problem::field("if_holders", "write this or if_fence, not both")),

@@ -1,6 +1,7 @@
 //! The recorded runs of jobs.
 
 pub(crate) mod metrics;
+pub(crate) mod pausing;
 pub(crate) mod ticks;
 mod timer;
 
@@ -39,11 +40,23 @@ pub(crate) struct Job {
     next_due_unix_ms: Option<u64>,
     /// Any of `failed`, `overdue`, `too_long`, `future_tick` and `conflict`.
     problems: Vec<&'static str>,
+    /// With the problem `failed`: the run that has failed, which need not be the newest one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failed_run: Option<Run>,
+    /// How many more runs its last tick may have, if that is known. They need a host that waits for the job.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    attempts_left: Option<u32>,
+    /// The path of the crontab from which `fencepost cron` ran its last tick, on that run's host.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    crontab: Option<String>,
     /// With the problem `conflict`: how its hosts disagree, and what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict: Option<String>,
     /// Its pause, while that lasts.
     pause: Option<Pause>,
+    /// Who has ended its last pause early.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    resumed: Option<Resumption>,
     /// The job that was paused, if `fencepost cron` has taken this one for an edit of it and copied the pause.
     pause_inherited_from: Option<String>,
     /// The same with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
@@ -75,6 +88,18 @@ pub(crate) struct Pause {
     masked_reason: Option<String>,
     /// When the pause ends, in milliseconds since 1970.
     until_unix_ms: u64,
+}
+
+/// Who has resumed a job, and when.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Resumption {
+    /// A process, or a client of a service.
+    by: String,
+    /// `by` with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    masked_by: Option<String>,
+    /// When, in milliseconds since 1970.
+    at_unix_ms: u64,
 }
 
 /// One run of a job.
@@ -136,11 +161,16 @@ impl Job {
             conflict: job.conflict(now).filter(|_| health.pause.is_none()),
             next_due_unix_ms: health.next_due_unix_ms,
             problems: health.problems.iter().map(|problem| problem.as_str()).collect(),
-            pause: health.pause.map(|pause| Pause {
-                who: Person::of(&pause.by),
-                reason: pause.reason.clone(),
-                masked_reason: pause.reason.as_deref().and_then(if_masked),
-                until_unix_ms: pause.until_unix_ms,
+            failed_run: health.problems.iter().find_map(|problem| match *problem {
+                jobs::Problem::Failed(run) => Some(run.clone().into()),
+                _ => None,
+            }),
+            attempts_left: job.attempts_left,
+            pause: health.pause.map(Pause::of),
+            resumed: job.resumed().map(|(by, at_unix_ms)| Resumption {
+                by: by.to_owned(),
+                masked_by: if_masked(by),
+                at_unix_ms,
             }),
             pause_inherited_from: health.pause.and_then(|pause| pause.inherited_from.clone()),
             masked_pause_inherited_from: health.pause.and_then(|pause| if_masked(pause.inherited_from.as_ref()?)),
@@ -149,12 +179,24 @@ impl Job {
             masked_replaced_by: job.successor().and_then(if_masked),
             masked_name: if_masked(&job.name),
             name: job.name,
+            crontab: job.crontab,
             period_ms: job.period_ms,
             schedule: job.schedule,
             time_zone: job.time_zone,
             allowed_delay_ms: job.allowed_delay_ms,
             runs: job.runs.into_iter().map(Run::from).collect(),
             last_success: job.last_success.map(Run::from),
+        }
+    }
+}
+
+impl Pause {
+    fn of(pause: &jobs::Pause) -> Self {
+        Self {
+            who: Person::of(&pause.by),
+            reason: pause.reason.clone(),
+            masked_reason: pause.reason.as_deref().and_then(if_masked),
+            until_unix_ms: pause.until_unix_ms,
         }
     }
 }

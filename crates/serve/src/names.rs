@@ -11,14 +11,14 @@ use percent_encoding::percent_decode_str;
 const NAMED: [(&str, &[&str]); 4] = [
     ("/v1/locks/", &["hold", "take", "renew", "check", "release", "break"]),
     (ELECTIONS, &["lead", "leader", "events", "campaign", "renew", "resign"]),
-    (JOBS, &["next", "begin", "finish"]),
+    (JOBS, &["next", "begin", "finish", "pause", "resume"]),
     ("/v1/once/", &["begin", "renew", "keep", "leave"]),
 ];
 const JOBS: &str = "/v1/jobs/";
 const ELECTIONS: &str = "/v1/elections/";
 /// `GET /v1/elections/a/renew` shows the election `a/renew`, as it did before these operations existed. Likewise for
 /// jobs.
-const ONLY_WITH_POST: [&str; 6] = ["campaign", "renew", "resign", "next", "begin", "finish"];
+const ONLY_WITH_POST: [&str; 8] = ["campaign", "renew", "resign", "next", "begin", "finish", "pause", "resume"];
 
 /// The decoded parameter `name` of a request that has `-` for the name in its path.
 #[derive(Clone)]

@@ -57,6 +57,8 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .routes(routes!(force::list_breaks))
         .routes(routes!(jobs::list_jobs))
         .routes(routes!(jobs::show_job))
+        .routes(routes!(jobs::pausing::pause_job))
+        .routes(routes!(jobs::pausing::resume_job))
         .routes(routes!(jobs::ticks::next_tick))
         .routes(routes!(jobs::ticks::begin_tick))
         .routes(routes!(jobs::ticks::finish_tick))

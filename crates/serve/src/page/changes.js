@@ -57,11 +57,12 @@ function drawChanges(filter) {
   // A client that got the lock has left the queue, which needs no line of its own.
   const got = new Set(recent.filter((change) => change.event === "held").map(clientAndTime));
   const news = recent.filter((change) => change.event !== "left" || !got.has(clientAndTime(change)));
-  const found = news.filter((change) => filter.matches(searchable(change, about(change.who))));
+  const found = news.filter((change) => filter.matches(() => searchable(change, textOf(drawChange(change)), about(change.who))));
 
   // The service finds changes by listing the locks, so it finds none while that fails.
   const isCurrent = isListening && locks.isCurrent;
-  const heading = found.length ? `${count(found.length, "change")} since ${zonedClock(found[0].at_unix_ms)}` : noChanges(news);
+  const cut = found.length > MAX_CHANGES ? `; the page shows the last ${MAX_CHANGES}` : "";
+  const heading = found.length ? `${count(found.length, "change")} seen since ${zonedClock(found[0].at_unix_ms)}${cut}` : noChanges(news);
   if (isCurrent) setText("changed", heading);
   else setText("changed", found.length ? `${heading}; later ones may be missing` : "Waiting for changes …");
   $("changes").classList.toggle("stale", !isCurrent);
@@ -73,7 +74,7 @@ const clientAndTime = ({ at_unix_ms, name, who }) => [at_unix_ms, name, about(wh
 
 function noChanges(news) {
   if (news.length) return "No change matches the filter";
-  return since(watchedSince) < REMEMBERED_MS ? `No changes since ${zonedClock(watchedSince)}` : "No changes in the last 10 minutes";
+  return since(watchedSince) < REMEMBERED_MS ? `No changes seen since ${zonedClock(watchedSince)}` : "No changes seen in the last 10 minutes";
 }
 
 function drawChange(change) {
@@ -95,7 +96,7 @@ function timeOfChange({ after_unix_ms, at_unix_ms }) {
 }
 
 function drawBreaks(filter) {
-  const found = (breaks.entries ?? []).filter((entry) => filter.matches(searchable(entry, shown(entry, "by"), shown(entry, "reason"))));
+  const found = (breaks.entries ?? []).filter((entry) => filter.matches(() => searchable(entry, textOf(drawBreak(entry)))));
   const isOld = breaks.entries !== undefined && !breaks.isCurrent;
   $("breaks").hidden = !found.length && !breaks.failure && !isOld;
   $("breaks").classList.toggle("stale", !breaks.isCurrent);

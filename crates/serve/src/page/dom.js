@@ -19,6 +19,16 @@ const plain = (text) => text.replace(/[\p{Cc}\u061c\u200b\u200e\u200f\u2028-\u20
 /** Text that a user wrote. */
 const written = (text) => make("bdi", "", plain(text));
 
+const code = (text) => make("code", "", written(text));
+const note = (text) => text && make("small", "", written(text));
+
+/** The text of an element that is not on the page, with spaces between the parts that have lines of their own. */
+function textOf(node) {
+  if (!node || node instanceof Text) return node?.data ?? "";
+  const text = [...node.childNodes].map(textOf).join("");
+  return node.matches("bdi, code, q") ? text : ` ${text} `;
+}
+
 /** The name of a lock or job. Repeated spaces are marked, since they make it a different name. */
 function writtenName(name) {
   const parts = plain(name).split(/(^ +| {2,})/);

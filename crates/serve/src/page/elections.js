@@ -31,21 +31,21 @@ function leaderOf(lock) {
 /** The words by which the filter finds an election. */
 function electionWords(lock) {
   if (!isElection(lock)) return [];
-  const leader = leaderOf(lock);
-  const state = isLeaderless(lock) ? "no leader" : "leader";
-  return ["election", state, leader && shown(leader, "word"), lock.waiters.length > 0 && "standbys"];
+  return ["election", textOf(drawLeader(lock)) || "leader", lock.waiters.length > 0 && "standbys"];
 }
 
 function drawLeader(lock) {
   if (isLeaderless(lock)) return make("p", "leader", make("b", "badge problem", "no leader"));
   const leader = leaderOf(lock);
   if (!leader) return null;
-  const value = leader.word && make("code", "", written(shown(leader, "word")));
+  const value = leader.word && code(shown(leader, "word"));
   // The badge isn't green, because the store does not know whether the leader's program works.
   return make("p", "leader", make("b", "badge", "leader"), " ", value, " ", make("span", "faint", `term\u00a0${leader.term_str}`));
 }
 
 function drawLastLeader(lock) {
   const { last_leader, seen_unix_ms } = elections.get(lock.name);
-  return make("li", "faint", "Nobody leads. ", written(calledOf(last_leader)), ` was last seen leading at ${zonedClock(seen_unix_ms)}.`);
+  const seen = ` was last seen leading at ${zonedClock(seen_unix_ms)}.`;
+  const end = ` The service forgets this election at ${clock(seen_unix_ms + REMEMBERED_MS)}, even if it still has no leader.`;
+  return make("li", "faint", "Nobody leads. ", written(calledOf(last_leader)), seen, end);
 }

@@ -3,19 +3,28 @@
 /** The most locks, and waiters of one lock, that are drawn. The filter looks at all of them. */
 const MAX_LOCKS = 1000, MAX_WAITERS = 100;
 
-let listedAt = 0; // when the list arrived, on the clock of `performance.now()`
+let listedAt = 0; // when the list arrived, on the service's clock
 
 const locks = new Feed(async () => {
   // In this order, an election that is missing from the list has lost its leader, and is not merely newer than the list.
   const known = await readElections();
   const list = await askForJson("v1/locks");
-  listedAt = performance.now();
+  listedAt = serviceTime();
   elections = known;
-  const textOf = (lock) => searchable(lock, ...[...lock.holders, ...lock.waiters].map(about), ...electionWords(lock));
-  return withLeaderless(list).map((lock) => ({ ...lock, text: textOf(lock), looks: looksOf(lock) }));
+  return withLeaderless(list).map((lock) => {
+    let text;
+    return { ...lock, textFor: () => (text ??= textOfLock(lock)), looks: looksOf(lock) };
+  });
 });
 
-/** All that a row shows, apart from its countdown. */
+/** All that a row can show. Only elections are drawn for this, because a list can have many thousands of locks. */
+function textOfLock(lock) {
+  const parties = [...lock.holders, ...lock.waiters].flatMap((party) => [calledOf(party), detailsOf(party), ...timesOf(party)]);
+  const waiters = lock.waiters.length > 0 && count(lock.waiters.length, waiterOf(lock));
+  return searchable(lock, ...parties, waiters, ...electionWords(lock), !lock.holders.length && textOf(drawNobody(lock)));
+}
+
+/** All that a row shows, apart from the rest of its leases. */
 const looksOf = (lock) =>
   JSON.stringify([lock, isElection(lock), leaderOf(lock)], (key, value) => (key === "expires_in_ms" ? undefined : value));
 
@@ -34,7 +43,8 @@ function drawLocks(filter) {
   update($("locks"), drawRows(found.slice(0, MAX_LOCKS)));
   $("locks").classList.toggle("stale", !locks.isCurrent);
   $("none").hidden = found.length > 0 || !locks.entries;
-  setText("none", all.length ? "No lock matches the filter" : "Nobody holds a lock or waits for one");
+  const empty = `Nobody holds a lock${seesAllNames ? "" : " that this token may see,"} or waits for one`;
+  setText("none", all.length ? filter.describeMiss("lock") : empty);
   setText("count", locks.entries ? countLocks(found, all) : "");
 }
 
@@ -59,11 +69,12 @@ function countLocks(found, all) {
 
 function drawLock(lock) {
   const name = make("div", "name", make("h2", "", writtenName(nameOf(lock))), drawLeader(lock));
-  const nobody = () => (isElection(lock) ? drawLastLeader(lock) : make("li", "faint", "Nobody holds it"));
-  const holders = make("ul", "holders", ...(lock.holders.length ? lock.holders.map(drawParty) : [nobody()]));
+  const holders = make("ul", "holders", ...(lock.holders.length ? lock.holders.map(drawParty) : [drawNobody(lock)]));
   const waiters = lock.waiters.length > 0 && drawWaiters(lock);
   return keyed(lock.name, make("li", "lock", name, holders, waiters, lock.holders.length > 0 && drawBreakButton(lock)));
 }
+
+const drawNobody = (lock) => (isElection(lock) ? drawLastLeader(lock) : make("li", "faint", "Nobody holds it"));
 
 function drawWaiters(lock) {
   const { waiters } = lock;
@@ -83,20 +94,26 @@ function drawBreakButton(lock) {
 }
 
 function drawParty(party) {
-  const more = facts(
+  const who = make("span", "", make("strong", "", written(calledOf(party))), " ", make("small", "", written(detailsOf(party))));
+  // A running clock would suggest that the page knows that the client is still there.
+  const times = locks.isCurrent ? timesOf(party) : [];
+  return make("li", "party", who, ...times.map((text) => make("span", "times", text)));
+}
+
+function detailsOf(party) {
+  return facts(
     clientOf(party) && processOf(party),
     ...labelsOf(party),
     party.mode === "shared" && "reader",
     party.mode === "permits" && `${party.permits}\u00a0of\u00a0${party.of}\u00a0permits`,
     party.fence_str && `fence\u00a0${party.fence_str}`,
   );
-  const who = make("span", "", make("strong", "", written(calledOf(party))), " ", make("small", "", written(more)));
-  // A running clock would suggest that the page knows that the client is still there.
-  return make("li", "party", who, make("span", "times", locks.isCurrent && timesOf(party)));
 }
 
+/** The lease doesn't count down, because the page learns of a renewal only with the next list. */
 function timesOf({ since_unix_ms, expires_in_ms }) {
-  const held = since_unix_ms !== undefined && `for ${span(since(since_unix_ms))}`;
-  const left = expires_in_ms !== undefined && `lease: ${span(expires_in_ms - (performance.now() - listedAt))} left`;
-  return facts(held, left);
+  const held = since_unix_ms !== undefined && `for ${span(since(since_unix_ms))}, since ${recentMoment(since_unix_ms)}`;
+  // Some stores round down to whole seconds.
+  const left = expires_in_ms < 1000 ? "under 1 s" : span(expires_in_ms);
+  return [held, expires_in_ms !== undefined && `lease: ${left} left as of ${clock(listedAt)}`].filter(Boolean);
 }

@@ -11,12 +11,14 @@ const VIEWS = {
   },
   jobs: {
     title: "Jobs",
-    placeholder: "Filter by job, host or state, such as “failed”",
+    placeholder: "Filter by job, error or host, such as “failed, web-1”",
     feed: jobs,
     risk: "later runs and failures are missing",
     parts: [drawJobs],
   },
 };
+
+const USUAL_ORDER = "waiters";
 
 let view = "locks";
 let isDrawing = false;
@@ -33,7 +35,7 @@ function draw() {
     drawAge(feed, risk);
     drawTroubled();
     for (const drawPart of parts) drawPart(filter);
-    drawBreaking();
+    drawQuestions();
   });
 }
 
@@ -50,18 +52,33 @@ function drawAge(feed, risk) {
 function readAddress() {
   const stated = new URLSearchParams(location.hash.slice(1));
   view = stated.get("view") === "jobs" ? "jobs" : "locks";
-  // The link that skips to the locks keeps the filter.
-  if (!stated.has("locks")) $("filter").value = stated.get("filter") ?? "";
+  $("filter").value = stated.get("filter") ?? "";
+  $("order").value = Object.hasOwn(ORDERS, stated.get("order")) ? stated.get("order") : USUAL_ORDER;
   document.body.dataset.view = view;
   document.title = VIEWS[view].title;
   $("filter").placeholder = $("filter").ariaLabel = VIEWS[view].placeholder;
-  for (const name of Object.keys(VIEWS)) $(`to-${name}`).ariaCurrent = name === view ? "page" : null;
+  drawLinks();
   VIEWS[view].feed.wake();
   draw();
 }
 
-/** The filter stays in sight in a long list, but its best matches are at the top. */
-function showFromTop() {
+/** Lets a link show one lock, and a reload keep the filter and the order. */
+function addressOf(name, filter) {
+  const order = $("order").value;
+  return `#${new URLSearchParams({ view: name, ...(filter && { filter }), ...(order !== USUAL_ORDER && { order }) })}`;
+}
+
+function drawLinks() {
+  for (const name of Object.keys(VIEWS)) {
+    $(`to-${name}`).href = addressOf(name, "");
+    $(`to-${name}`).ariaCurrent = name === view ? "page" : null;
+  }
+}
+
+function applyFilterAndOrder() {
+  history.replaceState(null, "", addressOf(view, $("filter").value));
+  drawLinks();
+  // The filter stays in sight in a long list, but its best matches are at the top.
   scrollTo(0, 0);
   draw();
 }
@@ -82,11 +99,11 @@ document.addEventListener("keydown", (event) => {
   $("filter").focus();
 });
 $("find").addEventListener("submit", (event) => event.preventDefault());
-$("order").addEventListener("change", showFromTop);
-$("filter").addEventListener("input", () => {
-  // So a link can show one lock.
-  history.replaceState(null, "", `#${new URLSearchParams({ view, filter: $("filter").value })}`);
-  showFromTop();
+$("order").addEventListener("change", applyFilterAndOrder);
+$("filter").addEventListener("input", applyFilterAndOrder);
+$("skip").addEventListener("click", (event) => {
+  event.preventDefault(); // the link would replace the address
+  $("locks").focus();
 });
 
 // The style keeps whatever gets the focus below the sticky filter, whose height varies.

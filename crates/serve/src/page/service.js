@@ -7,7 +7,8 @@ const SILENT_MS = 40_000;
 const session = new AbortController();
 
 let ahead = 0; // how far the service's clock is ahead of this one, in ms
-const since = (unixMs) => Date.now() + ahead - unixMs;
+const serviceTime = () => Date.now() + ahead;
+const since = (unixMs) => serviceTime() - unixMs;
 
 class Refused extends Error {
   /** `status` is 0 if there was no answer. */
@@ -31,9 +32,14 @@ async function ask(path, options = {}) {
   if (answer.ok) return answer;
 
   const problem = await answer.json().catch(() => ({}));
-  const refusal = new Refused(answer.status, problem.detail ?? `The service answered with status ${answer.status}`);
+  const refusal = new Refused(answer.status, explain(problem) ?? `The service answered with status ${answer.status}`);
   if (answer.status === 401) session.abort(refusal);
   throw refusal;
+}
+
+/** On this page, "the server" would pass for the service, although the library means that of the store. */
+function explain({ type, title, detail }) {
+  return type === "/problems/unavailable" ? `${title}: ${detail.replaceAll(/\bthe server\b/g, "the store")}` : detail;
 }
 
 const askForJson = async (path, options) => (await ask(path, options)).json().catch(noAnswer);

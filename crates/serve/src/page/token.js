@@ -1,6 +1,9 @@
 // Asks for a token when the service refuses a request. A new token reloads the page, so that nothing stays which only
 // the old one was allowed to see.
 
+/** `false` if the token has a prefix, so that an empty list says nothing about other names. */
+let seesAllNames = true;
+
 session.signal.addEventListener("abort", () => {
   $("confirm").close();
   for (const id of ["main", "store", "troubled", "permissions", "forget"]) $(id).hidden = true;
@@ -31,4 +34,5 @@ async function showPermissions() {
   setText("permissions", [toWrite, toSeeAll].filter(Boolean).join(". "));
   $("permissions").hidden = !toWrite && !toSeeAll;
   document.body.classList.toggle("reader", toWrite !== "");
+  seesAllNames = !toSeeAll;
 }

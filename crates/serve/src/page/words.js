@@ -17,6 +17,7 @@ const number = (value) => value.toLocaleString("en");
 const count = (value, one) => `${number(value)} ${one}${value === 1 ? "" : "s"}`;
 /** "2 of 300 locks" if the filter has left some out. */
 const countOf = (found, all, one) => `${found < all ? `${number(found)} of ` : ""}${count(all, one)}`;
+const shortened = (line) => (line.length > 200 ? `${line.slice(0, 200)}…` : line).replaceAll("\t", " ").trim();
 const facts = (...all) => all.filter(Boolean).join(" · ");
 
 const formatter = (options) => new Intl.DateTimeFormat("en-GB", options).format;
@@ -27,6 +28,9 @@ const clock = formatter(TIME);
 const zonedClock = formatter({ ...TIME, timeZoneName: "short" });
 const moment = formatter({ ...ZONED_DAY, ...TIME, year: "numeric" });
 const shortMoment = formatter({ ...ZONED_DAY, ...TIME, second: undefined, weekday: "short" });
+
+/** A time of day, with its day if that is not obvious. */
+const recentMoment = (unixMs) => (since(unixMs) < 12 * 3_600_000 ? zonedClock(unixMs) : shortMoment(unixMs));
 
 function span(ms) {
   const s = Math.max(0, Math.floor(ms / 1000));

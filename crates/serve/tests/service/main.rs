@@ -17,6 +17,7 @@ mod metrics;
 mod multiplex;
 mod once;
 mod page;
+mod pausing;
 mod proxies;
 mod records;
 mod replicas;

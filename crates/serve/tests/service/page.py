@@ -101,7 +101,7 @@ def live(page):
     """Who comes and goes is seen without a reload, and names stay text."""
     page.open(EVERYBODY)
     yield from page.shows("Nobody holds a lock")
-    yield from page.shows("No changes since", "#changes")
+    yield from page.shows("No changes seen since", "#changes")
     yield from page.shows("memory", "header")
     holding = hold("backup", "ci-1", "held")
     yield from page.shows("ci-1")
@@ -163,7 +163,7 @@ def jobs(page):
       .map((bar) => [bar.className, bar.offsetHeight])""")
     if [outcome for outcome, _ in bars[-2:]] != ["succeeded", "lease_lost"] or bars[-2][1] >= bars[-1][1]:
         yield f"the bars are {bars}"
-    page.for_the_manual("jobs.png", 640)
+    page.for_the_manual("jobs.png", 760)
     page.value("document.querySelector('[data-name=nightly-report] summary').click()")
     yield from page.shows("exit code 3 · cron@<b>db</b>", "#jobs")
     yield from page.shows("<i>no paper</i>", "[data-name=nightly-report] .stderr")
@@ -202,7 +202,7 @@ def elections(page):
     yield from page.shows("1 waiter, 2 standbys", "#count")
     yield from page.shows("deploy", ".lock")
     page.value("document.querySelector('.waiters summary').click()")
-    page.for_the_manual("service.png", 530)
+    page.for_the_manual("service.png", 640)
     yield from fits(page, "election")
     streams[0].close()
     yield from page.shows("leader web-2:8080 term", "#locks")
@@ -241,10 +241,10 @@ def stale(page):
 def keyboard(page, holding):
     """Finds a lock, looks at its waiters, and breaks it after the confirmation, without a mouse."""
     page.press("/", 191, "/")
-    page.type("BACK ci-3")
+    page.type("BACK, ci-3")
     yield from page.shows("1 of 2 locks")
     page.value("document.getElementById('order').focus()")
-    for _ in range(3):  # the changes, their list, the waiters
+    for _ in range(4):  # the changes, their list, the note on elections, the waiters
         page.press("Tab", 9)
     page.press("Enter", 13, "\r")
     yield from page.shows("ci-3", ".waiters")
@@ -336,7 +336,7 @@ def passwords(page):
         yield from page.shows(f"leader {shown} term", "#locks")
         page.value(f"""document.querySelector('[aria-label="Break {shown}"]').click()""")
         page.value(f"document.getElementById('reason').value = 'moved to {text}'")
-        page.value("document.getElementById('break').click()")
+        page.value("document.getElementById('send').click()")
         hear(leading, "lost")
         leading.close()
         yield from page.shows(f"broke {shown}: moved to {shown}", "#breaks")
@@ -361,6 +361,13 @@ def tokens(page):
         yield "the page offers to break a lock with a token for reading"
     page.value("document.getElementById('to-jobs').click()")
     yield from page.shows("1 job, 0 need attention")
+    headers = {"Authorization": "Bearer writer-789abcdef", "Content-Type": "application/json"}
+    connection = http.client.HTTPConnection(WITH_TOKENS.removeprefix("http://"), timeout=20)
+    connection.request("POST", "/v1/jobs/jobs/new/next", '{"schedule": "0 3 * * *"}', headers)
+    connection.getresponse().read()
+    yield from page.shows("jobs/new", "#jobs")
+    if page.value("document.querySelector('.pause').checkVisibility()"):
+        yield "the page offers to pause a job with a token for reading"
     if page.value("localStorage.length + document.cookie.length"):
         yield "the token outlives the tab"
 

@@ -15,7 +15,7 @@ use fencepost_servers::RedisServer;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 
-use crate::world::World;
+use crate::{records::guarded, world::World};
 
 const HOUR_MS: u64 = 3_600_000;
 
@@ -24,7 +24,7 @@ const HOUR_MS: u64 = 3_600_000;
 fn the_page_shows_locks_as_they_are_and_breaks_one_after_a_confirmation() {
     let world = World::on("memory:page").with_large_fences();
     let tokens = tempfile::NamedTempFile::new().unwrap();
-    fs::write(tokens.path(), "guest 0123456789abcdef read jobs/\n").unwrap();
+    fs::write(tokens.path(), "guest 0123456789abcdef read jobs/\nwriter writer-789abcdef write\n").unwrap();
     let guarded = World::set_up(Some("memory:guarded-page"), |config| {
         config.tokens = Some(tokens.path().to_owned());
         config.namespace = Some("shop".into());
@@ -44,6 +44,26 @@ fn the_page_shows_jobs_leaders_and_breaks() {
 #[ignore = "needs Chromium"]
 fn the_page_finds_jobs_by_their_state_and_keeps_the_focus_and_the_selection() {
     look_at_jobs("reading_jobs");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_says_why_and_where_a_job_has_failed_and_finds_it_by_a_phrase() {
+    look_at_failures("causes,search");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_pauses_a_failed_job_and_gives_the_command_that_runs_it_again() {
+    look_at_failures("command,pausing,retry");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_lets_no_lease_run_down_and_says_what_it_leaves_out() {
+    let world = World::on("memory:honest-page");
+    let (guarded, _tokens) = guarded("memory:honest-guarded-page");
+    look("lease,address,limits", [&world, &guarded], "-");
 }
 
 #[test]
@@ -109,13 +129,60 @@ fn look_at_jobs(functions: &str) {
     look(functions, [&world, &world], "-");
 }
 
-/// Calls these functions of page.py and page_incidents.py, with a service for everybody and one with tokens.
+/// Stores jobs that failed an hour ago, each in its own way.
+fn look_at_failures(functions: &str) {
+    const NODE: &str = "[eval]:1\nthrow error\n^\nError: ECONNREFUSED warehouse\n    at [eval]:1:7 {\n  errno: -111\n}\nNode.js v26.15.1";
+    const JAVA: &str = "java.lang.IllegalStateException\n\tat shop.Main.main(Main.java:3)\n\
+        Caused by: java.net.ConnectException: refused\n\tat shop.Pool.open(Pool.java:7)\n\t... 12 more";
+    // As a host of 0.2.0 stores colours.
+    const PYTHON: &str =
+        "Traceback (most recent call last):\n  File \"a.py\"\n\u{fffd}[1;35mKeyError\u{fffd}[0m: 'price'";
+
+    let world = World::on(&format!("memory:page-of-{}", functions.replace(',', "-")));
+    let (_running, grant) = hold(&world, "again");
+    let now = wall_unix_ms(&BootClock);
+    let run = |host, id: u32, started: u64| {
+        json!({"by": {"host": host, "pid": 7, "user": "cron"}, "id": id, "grant": 0, "outcome": "running",
+            "started_unix_ms": started, "tick_unix_ms": started})
+    };
+    let failed = |exit_code: u8, stderr: Option<&str>| {
+        let mut run = run("web-1", 1, now - HOUR_MS);
+        (run["outcome"], run["ended_unix_ms"]) = (json!("failed"), json!(now - HOUR_MS + 900));
+        (run["exit_code"], run["stderr"]) = (json!(exit_code), json!(stderr));
+        run
+    };
+    let mut stopped = failed(76, Some(JAVA));
+    stopped["reason"] = json!("the time limit --max-hold is over");
+    let mut running = run("web-2", 2, now);
+    running["grant"] = json!(grant);
+
+    let jobs = [
+        ("node", Some("/etc/fencepost/crontab"), vec![failed(1, Some(NODE))]),
+        ("java", None, vec![stopped]),
+        ("python", None, vec![failed(137, Some(PYTHON))]),
+        ("again", None, vec![running, failed(3, None)]),
+        ("gone", None, vec![run("web-1", 1, now - HOUR_MS - 60_000)]),
+        (r"-it's  $(a) `b` \ <i>", Some("/etc/my jobs/it's; echo"), vec![failed(7, None)]),
+    ];
+    store(&world, "jobs/all", &json!(jobs.each_ref().map(|(name, ..)| name)));
+    let schedule = format!("0 {} * * *", (now / HOUR_MS + 12) % 24);
+    for (name, crontab, runs) in jobs {
+        let job = json!({"name": name, "runs": runs, "crontab": crontab, "schedule": schedule, "time_zone": "UTC"});
+        store(&world, &format!("job/{name}"), &job);
+    }
+    world.runtime.block_on(world.locks.jobs().pause("python", Duration::from_secs(7200), Some("new disk"))).unwrap();
+    look(functions, [&world, &world], "-");
+}
+
+/// Calls these functions of page.py and the files before it, with a service for everybody and one with tokens.
 fn look(functions: &str, [world, guarded]: [&World; 2], argument: &str) {
     let browser = browser().expect("the package chromium must be installed");
     let script = concat!(
         include_str!("../../../laboratory/lab/tests/lab/browser.py"),
         "\n\n",
         include_str!("page_incidents.py"),
+        "\n\n",
+        include_str!("page_on_call.py"),
         "\n\n",
         include_str!("page.py")
     );
@@ -139,9 +206,7 @@ fn record_jobs(world: &World) -> Lease<Efficiency> {
         ("reindex", 4, "rssssss"),
     ];
 
-    let running = world.runtime.block_on(world.locks.lock("reindex").attempt()).unwrap().acquired().unwrap();
-    let digest = Sha256::digest(running.owner().as_bytes());
-    let grant = digest[..6].iter().fold(0, |number, &byte| number << 8 | u64::from(byte));
+    let (running, grant) = hold(world, "reindex");
     store(world, "jobs/all", &json!(jobs.map(|(name, ..)| name)));
 
     for (name, hours_ago, outcomes) in jobs {
@@ -168,6 +233,7 @@ fn record_jobs(world: &World) -> Lease<Efficiency> {
         let runs: Vec<_> = (0..).zip(outcomes.chars()).map(run).collect();
         let success = runs.iter().find(|run| run["outcome"] == "succeeded");
         let mut job = json!({"name": name, "runs": runs, "last_success": success});
+        job["crontab"] = json!("/etc/fencepost/crontab");
         if name == "jobs/sync" {
             job["period_ms"] = json!(20 * HOUR_MS);
         } else {
@@ -177,6 +243,13 @@ fn record_jobs(world: &World) -> Lease<Efficiency> {
     }
 
     running
+}
+
+/// Returns the lease, and the number by which a run refers to it.
+fn hold(world: &World, name: &str) -> (Lease<Efficiency>, u64) {
+    let lease = world.runtime.block_on(world.locks.lock(name).attempt()).unwrap().acquired().unwrap();
+    let digest = Sha256::digest(lease.owner().as_bytes());
+    (lease, digest[..6].iter().fold(0, |number, &byte| number << 8 | u64::from(byte)))
 }
 
 fn store(world: &World, key: &str, value: &Value) {

@@ -30,7 +30,7 @@ def restart(page):
     """The lock `older` was taken before the service started, which is no change."""
     page.open(EVERYBODY)
     yield from page.shows("older", "#locks")
-    yield from page.shows("No changes since", "#changes")
+    yield from page.shows("No changes seen since", "#changes")
 
 
 def outage(page):
@@ -43,7 +43,7 @@ def outage(page):
     page.value("scrollTo(0, 300)")
     stall(12)
     yield from page.shows(" s old, so later runs and failures are missing")
-    if page.value(STATE) == "Live" or page.value("/ s ago|next in/.test(document.getElementById('jobs').innerText)"):
+    if page.value(STATE) == "Live" or page.value("/ s ago|next tick in/.test(document.getElementById('jobs').innerText)"):
         yield f"an old list of jobs looks live: {page.value('document.body.innerText')[:600]}"
     if not page.value(f"scrollY > 0 && {IN_SIGHT}(document.getElementById('age').getBoundingClientRect())"):
         yield "the age has scrolled out of sight"
@@ -127,12 +127,12 @@ def pending_break(page):
       const { fetch } = window, resumed = new Promise((done) => (window.resume = done));
       window.fetch = (path, request) => request.method === 'POST' ? resumed.then(() => fetch(path, request)) : fetch(path, request);
     }""")
-    page.click('[aria-label="Break first"]', "#break")
+    page.click('[aria-label="Break first"]', "#send")
     yield from page.shows("cannot be called back", "dialog")
     page.click("#cancel", '[aria-label="Break second"]')
-    yield from page.shows("Break of first: The request has been sent", "#find")
+    yield from page.shows("Break first: The request has been sent", "#find")
     page.value("resume()")
-    yield from page.shows("Break of first: The lock was broken", "#find")
+    yield from page.shows("Break first: The lock was broken", "#find")
     page.picture("pending.png")
     if not page.value("document.querySelector('dialog[open]')?.innerText.match(/Break second[^]*Cancel/) != null"):
         yield "the answer has gone to the wrong dialog"
@@ -189,13 +189,13 @@ def revocation(page):
 
     page.open(WITH_TOKENS)
     yield from page.log_in("full-56789abcdef")
-    yield from page.shows("No changes since", "#changes")
+    yield from page.shows("No changes seen since", "#changes")
     take("payroll/1")
     yield from page.shows("got payroll/1", "#changes")
     tokens.write_text(f"writer writer-789abcdef write\n{limited}")
     yield from page.shows("does not know this token", "#login")
     yield from page.log_in("limited-89abcdef")
-    yield from page.shows("No changes since", "#changes")
+    yield from page.shows("No changes seen since", "#changes")
     take("payroll/2")
     take("ci/1")
     yield from page.shows("got ci/1", "#changes")
@@ -252,7 +252,7 @@ def reading_jobs(page):
         "failed": "nightly-report",
         "paused": "backup",
         "overdue": "invoices",
-        "<b>db night": "nightly",
+        "<b>db, night": "nightly",
     }.items():
         page.filter(typed)
         yield from page.shows(name, ".job")

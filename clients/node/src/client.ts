@@ -108,6 +108,8 @@ export class Fencepost implements AsyncDisposable {
    * Takes the locks of `rows`, runs `work` in a PostgreSQL transaction, and commits only if no newer holder has reached
    * any of those rows. Name each row that a lock protects, even if the work only reads it.
    *
+   * `db` is the main object of pg, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or postgres.js, or an adapter.
+   *
    * The outcome is the database's. If the call returns, the work is committed, even if a lease has ended just afterwards.
    * If it throws anything but a `CommitUnknownError`, nothing is committed.
    *

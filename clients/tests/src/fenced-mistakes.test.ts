@@ -103,7 +103,7 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     const untyped = (call: (...args: never[]) => unknown, ...args: unknown[]) => Reflect.apply(call, locks, args);
     const mistakes: [RegExp, () => Promise<unknown>][] = [
       [/string or a bigint/, () => locks.fenced(pool, { ...ORDER, key: { id: 2 ** 53 } }, noWork)],
-      [/"Orders".*database spells/, () => locks.fenced(pool, { ...ORDER, table: "Orders" }, noWork)],
+      [/Orders does not exist.*database spells/, () => locks.fenced(pool, { ...ORDER, table: "Orders" }, noWork)],
       [/"orderId".*database spells/, () => locks.fenced(pool, { ...ORDER, key: { orderId: 1 } }, noWork)],
       [/add \.execute/, () => locks.fenced(kysely, ORDER, (tx) => tx.updateTable("orders").set({ total: 1 }))],
       [/true or false/, () => locks.fenced(pool, { ...ORDER, missingOk: "false" as never }, noWork)],

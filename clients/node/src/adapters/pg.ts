@@ -57,8 +57,9 @@ const SENDERS = new Turns<object>();
 
 export const pg: Library = {
   adapterOf(db) {
-    if (LENT.has(db as object)) throw insideTransaction();
     if (!isClient(db) && !isPool(db)) return undefined;
+    // Refuse before the wait for the locks, which that transaction may hold.
+    if (isClient(db) && (IN_USE.has(db) || LENT.has(db) || statusOf(db) === "T")) throw insideTransaction();
     const adapter: Adapter = {
       runTransaction(body, admit) {
         return runScript((tx, send) => send("BEGIN").then(() => body(tx, send)), admit);

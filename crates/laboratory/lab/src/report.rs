@@ -7,6 +7,7 @@
 //! else; without a Chromium, the test says so and passes. Rejected: comparing pictures, which change with each release
 //! of the browser; a driver for browsers, which is larger than the test.
 
+mod advice;
 pub(crate) mod files;
 mod introduction;
 pub(crate) mod markdown;

@@ -5,7 +5,7 @@ use fencepost_workload::Violation;
 use maud::{DOCTYPE, Html, html};
 
 use super::{
-    introduction,
+    advice, introduction,
     table::{apart, not_played, table, titles},
     timeline,
 };
@@ -39,7 +39,8 @@ pub fn page(cells: &[Cell]) -> String {
                     "These scenarios ran on real servers with real processes. "
                     (cells.len()) @if cells.len() == 1 { " result, " } @else { " results, " }
                     @if unexpected == 0 { "all as expected." } @else { strong { (unexpected) " not as expected." } }
-                    " Damage counts as expected where a client is known to have no protection against the fault."
+                    " Damage counts as expected where a client is known to have no protection against the fault. "
+                    "The report ends with " a href="#what-to-do" { "what to do" } "."
                 }
                 (introduction::terms())
             }
@@ -55,6 +56,7 @@ pub fn page(cells: &[Cell]) -> String {
                     (drawing_key())
                 }
                 @for (name, row) in &rows { (story(name, &row.values().copied().collect::<Vec<_>>(), &columns)) }
+                (advice::what_to_do(cells))
             }
         },
     )
@@ -172,8 +174,12 @@ fn figure(label: &str, history: &History, events: &[Recorded]) -> Html {
     let drawing = timeline::drawing(history, events);
     html! {
         (timeline::legend(&drawing))
-        p.sideways.always[timeline::is_wide(events)] { "Scroll the drawing sideways to see all of it →" }
-        (scrolled(label, &drawing))
+        @if let Some(compact) = timeline::compact_drawing(history, events) {
+            (scrolled(label, &html! { div.roomy { (drawing) } div.compact { (compact) } }))
+        } @else {
+            p.sideways.always[timeline::is_wide(events)] { "Scroll the drawing sideways to see all of it →" }
+            (scrolled(label, &drawing))
+        }
     }
 }
 

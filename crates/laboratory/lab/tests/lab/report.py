@@ -23,7 +23,7 @@ FOCUS = f"""(() => {{
 }})()"""
 
 # Labels of one drawing, two of which cover each other, or that go over its edge.
-LABELS = """[...document.querySelectorAll('svg')].flatMap((svg) => {
+LABELS = """[...document.querySelectorAll('svg')].filter((svg) => svg.checkVisibility()).flatMap((svg) => {
   const labels = [...svg.querySelectorAll('.fault text, .clock text')].map((x) => [x.textContent, x.getBoundingClientRect()]);
   const edge = svg.getBoundingClientRect();
   const over = labels.filter(([, a]) => a.right > edge.right + 1 || a.left < edge.left - 1).map(([text]) => text);
@@ -31,6 +31,17 @@ LABELS = """[...document.querySelectorAll('svg')].flatMap((svg) => {
     a.left < b.right && b.left < a.right && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > a.height / 3)
     .map(([two]) => one + ' and ' + two));
   return [...over, ...covered];
+})"""
+
+# The dashed lines of late requests that cross a label, or that need scrolling although the drawing is not a wide one.
+LATE = """[...document.querySelectorAll('svg .late')].filter((x) => x.checkVisibility()).flatMap((line) => {
+  const a = line.getBoundingClientRect(), svg = line.closest('svg');
+  const crossed = [...svg.querySelectorAll('.label')].filter((label) => {
+    const b = label.getBoundingClientRect();
+    return b.left < a.left && a.right < b.right && b.top < a.bottom && a.top < b.bottom;
+  });
+  const isHidden = a.right > innerWidth && svg.viewBox.baseVal.width <= 900;
+  return [...crossed.map((label) => 'crosses ' + label.textContent), ...(isHidden ? ['is off the screen'] : [])];
 })"""
 
 # The tables and drawings that are cut off, with no hint that they can be scrolled.
@@ -61,8 +72,10 @@ def fits(browser):
                 yield f"{where} {seen['small']} texts are too small to be read"
             for what in browser.value(WITHOUT_HINT):
                 yield f"{where} this is cut off without a hint: {what}"
-    for labels in browser.value(LABELS):
-        yield f"labels of a drawing cover each other, or go over its edge: {labels}"
+            for what in browser.value(LATE):
+                yield f"{where} the line of a late request {what}"
+            for labels in browser.value(LABELS):
+                yield f"{where} labels of a drawing cover each other, or go over its edge: {labels}"
 
 
 def keyboard(browser):

@@ -55,15 +55,32 @@ async fn it_tells_a_newcomer_whose_result_each_is_and_which_write_did_the_damage
         "<dfn>fence</dfn>",
         "<h3>Fencepost without fences: Redis ",
         "class=\"key late\"",
-        "Scroll the drawing",
         "class=\"late\"",
-        ">accepts the late write<",
+        ">accepts the late write →<",
         "The bars don't overlap",
         "a late operation of A",
         "<h3>Not Fencepost, for comparison: Redis, naive client",
+        ">What to do<",
+        "Turn on fences for Redis.",
+        "redis://HOST?fence=clock",
+        "Make your resource check the fence.",
     ] {
         rest = rest.split_once(next).unwrap_or_else(|| panic!("{next} is missing, or comes too early: {page}")).1;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Redis, Chromium"]
+async fn in_a_browser_the_older_of_two_long_fences_and_the_late_write_are_in_sight_on_a_phone() {
+    let on: Vec<_> =
+        subjects().into_iter().filter(|on| ["redis", "redis/fenced"].contains(&&*on.to_string())).collect();
+    let cells = cells(&[scenarios::named("kleppmann-pause").expect("it is known")], &on);
+    let page = page(&play(&plan(cells, CutBy::choose(Wish::Relays)), &mut |_| {}).await);
+    let (_, compact) = page.rsplit_once("class=\"compact\"").expect("a drawing for phones");
+    for label in [">older fence …", ">newer fence …", ">rejects the older fence →<"] {
+        assert!(compact.contains(label), "{label}: {compact}");
+    }
+    assert_eq!(seen_in(browser(), &page), "");
 }
 
 /// Text needs a contrast of 4.5 to 1: <https://www.w3.org/TR/WCAG21/#contrast-minimum>.

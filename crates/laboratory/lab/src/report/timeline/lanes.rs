@@ -6,7 +6,10 @@ use std::collections::HashSet;
 use fencepost_history::{Hold, Name, Recorded, Timeline, What};
 use maud::{Html, html};
 
-use super::scene::{LANE, Labels, Scene, cross, round, who};
+use super::{
+    late::Age,
+    scene::{LANE, Labels, Scene, cross, round, who},
+};
 
 /// The drawing omits waits that are shorter than the whole span divided by this.
 const SEEN: u64 = 300;
@@ -70,7 +73,11 @@ impl Scene<'_> {
 
         let mut labels = Labels::default();
         for hold in shown {
-            let fence = hold.fence.map(|fence| format!("fence {fence}"));
+            let fence = hold.fence.map(|fence| match self.late.age_of(hold.line) {
+                Some(Age::Older) => format!("older fence {}", self.fence(fence)),
+                Some(Age::Newer) => format!("newer fence {}", self.fence(fence)),
+                None => format!("fence {}", self.fence(fence)),
+            });
             let lock = (self.locks > 1).then(|| self.text(hold.lock).to_owned());
             let label = lock.into_iter().chain(fence).collect::<Vec<_>>().join(", ");
             if !label.is_empty() {

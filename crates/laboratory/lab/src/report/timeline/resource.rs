@@ -1,11 +1,14 @@
 //! The lane of the resource: accepted and rejected requests, in the colours of the clients.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
-use fencepost_history::{Kind, Name, Options, Recorded, Timeline, What, check};
+use fencepost_history::{Name, Recorded, Timeline, What};
 use maud::{Html, html};
 
-use super::scene::{LANE, LEFT, Labels, Scene, cross, round, who};
+use super::{
+    late::Age,
+    scene::{LANE, LEFT, Labels, Scene, cross, round, who},
+};
 
 /// Marks that are nearer to each other than this stand one below the other.
 const APART: f64 = 11.0;
@@ -16,7 +19,7 @@ impl Scene<'_> {
     pub(super) fn resource(&self, events: &[Recorded], timeline: &Timeline, top: f64) -> Html {
         let y = top + LANE * self.lanes.len() as f64 + 20.0;
         let client = |grant: Name| timeline.holds.iter().find(|hold| hold.grant == grant).map(|hold| hold.by);
-        let late = self.late_lines();
+        let late = &self.late.lines;
         let mut last = [f64::NEG_INFINITY; LEVELS];
         let mut level_at = |x: f64| {
             let level = last.iter().position(|before| x - before >= APART).unwrap_or(LEVELS - 1);
@@ -49,24 +52,17 @@ impl Scene<'_> {
                     }
                 }
             }
-            (self.outcomes(events, timeline, &late).drawn(y - 8.0))
+            (self.outcomes(events, timeline).drawn(y - 8.0))
         }
-    }
-
-    /// The lines of the history at which a client used the resource after another one had got the lock.
-    fn late_lines(&self) -> HashSet<u32> {
-        let findings = check(self.history, &Options::default());
-        let late = [Kind::StaleAccepted, Kind::LateAccepted, Kind::StaleRefused].map(|kind| findings.of(kind));
-        late.into_iter().flatten().filter_map(|finding| finding.lines.last().copied()).collect()
     }
 
     /// Labels each late write that was accepted and each rejection of a fence, and then the operation that had shown
     /// the resource a higher one.
-    fn outcomes(&self, events: &[Recorded], timeline: &Timeline, late: &HashSet<u32>) -> Labels {
+    fn outcomes(&self, events: &[Recorded], timeline: &Timeline) -> Labels {
         let mut labels = Labels::default();
         for Recorded { event, line } in events {
-            if matches!(event.what, What::Write { taken: true, .. }) && late.contains(line) {
-                labels.add(self, self.x(event.at), "accepts the late write".to_owned());
+            if matches!(event.what, What::Write { taken: true, .. }) && self.late.lines.contains(line) {
+                labels.add(self, self.x(event.at), "accepts the late write →".to_owned());
             }
         }
 
@@ -79,14 +75,19 @@ impl Scene<'_> {
                 continue;
             };
 
-            let lock = timeline.holds.iter().find(|hold| hold.grant == grant).map(|hold| hold.lock);
+            let hold = timeline.holds.iter().find(|hold| hold.grant == grant);
+            let lock = hold.map(|hold| hold.lock);
             let x = self.x(event.at);
             match highest.get(&(event.by, lock)).copied().filter(|(seen, _)| *seen >= fence) {
                 None if taken => {
                     highest.insert((event.by, lock), (fence, x));
                 }
                 Some((seen, since)) if !taken && seen > fence => {
-                    labels.add(self, x, format!("rejects fence {fence}, has seen {seen}"));
+                    let label = match hold.and_then(|hold| self.late.age_of(hold.line)) {
+                        Some(Age::Older) => "rejects the older fence →".to_owned(),
+                        _ => format!("rejects fence {}, has seen {}", self.fence(fence), self.fence(seen)),
+                    };
+                    labels.add(self, x, label);
                     causes.push((since, seen));
                 }
                 _ => {}
@@ -94,7 +95,7 @@ impl Scene<'_> {
         }
 
         for (x, fence) in causes {
-            labels.add(self, x, format!("accepts fence {fence}"));
+            labels.add(self, x, format!("accepts fence {}", self.fence(fence)));
         }
         labels
     }

@@ -5,11 +5,15 @@ use std::collections::{BTreeMap, HashSet};
 use fencepost_history::{History, Name, Recorded, Timeline, What};
 use maud::{Html, html};
 
+use super::late::{Late, shortened_fence};
+
 pub(super) const LEFT: f64 = 96.0;
 const RIGHT: f64 = 16.0;
 pub(super) const LANE: f64 = 46.0;
 /// The least width of a drawing. It grows with the number of events, so that neighbouring marks stay apart.
 pub(super) const NARROWEST: f64 = 900.0;
+/// The width of a drawing for a phone.
+pub(super) const COMPACT: f64 = 320.0;
 const FOR_EACH_EVENT: f64 = 9.0;
 const WIDEST: f64 = 6000.0;
 /// The room after the last event is the whole span divided by this. The drawing cuts off leases that no client
@@ -17,6 +21,8 @@ const WIDEST: f64 = 6000.0;
 const AFTER: u64 = 15;
 /// The most clients in a drawing. A reader could not distinguish more.
 const MAX_LANES: usize = 32;
+/// The distance between a label and the line of a late request.
+const BESIDE_LINE: f64 = 6.0;
 /// The number of colours for clients.
 const COLOURS: usize = 8;
 
@@ -30,10 +36,15 @@ pub(super) struct Scene<'a> {
     pub(super) lanes: BTreeMap<Name, usize>,
     /// The number of locks. With more than one, each hold gets the name of its lock as a label.
     pub(super) locks: usize,
+    pub(super) late: Late,
+    /// Where the dashed lines of the late requests are, from right to left.
+    pub(super) late_xs: Vec<f64>,
+    /// The fences of the grants on the drawing.
+    fences: Vec<u64>,
 }
 
 impl<'a> Scene<'a> {
-    pub(super) fn of(history: &'a History, timeline: &Timeline, events: &[Recorded]) -> Self {
+    pub(super) fn of(history: &'a History, timeline: &Timeline, events: &[Recorded], width: f64) -> Self {
         let begin = events.first().map_or(0, |first| first.event.at);
         let requests = events.iter().filter_map(|Recorded { event, .. }| match event.what {
             What::Invoke { lock, .. } => Some((event.by, lock)),
@@ -57,8 +68,26 @@ impl<'a> Scene<'a> {
 
         let last = events.last().map_or(1, |last| last.event.at);
         let end = last.saturating_add((last - begin) / AFTER + 1);
-        let width = width_for(events);
-        Self { history, begin, end, width, lanes: order.into_iter().zip(0..).collect(), locks: locks.len() }
+        let shown = timeline.holds.iter().filter(|hold| hold.granted <= end && hold.believed_until >= begin);
+        let mut scene = Self {
+            history,
+            begin,
+            end,
+            width,
+            lanes: order.into_iter().zip(0..).collect(),
+            locks: locks.len(),
+            late: Late::of(history, timeline),
+            late_xs: Vec::new(),
+            fences: shown.filter_map(|hold| hold.fence).collect(),
+        };
+        let late = events.iter().rev().filter(|recorded| scene.late.lines.contains(&recorded.line));
+        scene.late_xs = late.map(|recorded| scene.x(recorded.event.at)).collect();
+        scene
+    }
+
+    /// A fence as the labels have it.
+    pub(super) fn fence(&self, fence: u64) -> String {
+        shortened_fence(fence, self.fences.iter().copied())
     }
 
     pub(super) fn text(&self, name: Name) -> &'a str {
@@ -109,14 +138,21 @@ impl<'a> Scene<'a> {
     }
 }
 
-/// A row of labels, in which none covers another or crosses the right edge.
+/// A row of labels, in which none covers another, or crosses the right edge or the line of a late request.
 #[derive(Default)]
 pub(super) struct Labels(Vec<(f64, String)>);
 
 impl Labels {
-    /// Adds a label that begins at `x`, unless an earlier one is in its way. So add the important ones first.
+    /// Adds a label that begins at `x`, or further left to avoid a line. It is left out if an earlier one is in its
+    /// way, so add the important ones first.
     pub(super) fn add(&mut self, scene: &Scene<'_>, x: f64, label: String) {
-        let x = x.min(scene.width - text_width(&label)).max(0.0);
+        let wide = text_width(&label);
+        let mut x = x.min(scene.width - wide).max(0.0);
+        for line in &scene.late_xs {
+            if (x - BESIDE_LINE..x + wide + BESIDE_LINE).contains(line) {
+                x = (line - BESIDE_LINE - wide).max(0.0);
+            }
+        }
         let end = |x: f64, label: &str| x + text_width(label) + 8.0;
         if self.0.iter().all(|(begin, other)| end(*begin, other) <= x || end(x, &label) <= *begin) {
             self.0.push((x, label));
@@ -157,7 +193,13 @@ pub(super) fn cross(x: f64, y: f64) -> String {
 
 /// Estimates the width of a text in the drawing. Digits are wider than the average letter, and a fence can have 19.
 pub(super) fn text_width(text: &str) -> f64 {
-    text.chars().map(|character| if character.is_ascii_digit() { 7.0 } else { 6.2 }).sum()
+    text.chars()
+        .map(|character| match character {
+            '…' => 11.0,
+            '0'..='9' => 7.0,
+            _ => 6.2,
+        })
+        .sum()
 }
 
 pub(super) fn round(number: f64) -> f64 {

@@ -240,7 +240,8 @@ async fn each_tenant_writes_to_its_own_schema_behind_a_pooler() {
         );
     }
     let pooler = PgBouncer::before(server.address(), 2, &[]);
-    let pool = PgPool::connect(&pooler.url("postgres")).await.unwrap();
+    let options: PgConnectOptions = pooler.url("postgres").parse().unwrap();
+    let pool = PgPool::connect_with(options.extra_float_digits(None)).await.unwrap();
     let locks = open("tenants").await;
 
     let calls = [("acme", 1), ("zeta", 100)].repeat(20).into_iter().map(|(tenant, amount)| {

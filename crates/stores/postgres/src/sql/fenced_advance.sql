@@ -33,7 +33,9 @@ BEGIN
         call := jsonb_build_object('rows', call);
     END IF;
     -- The advance takes its turn too, or its row locks could deadlock with the work of another call under the lease.
-    unused := @schema@.fencepost_begin_work((call || '{"on_commit": "allow"}')::text, callers_path);
+    IF call -> 'shares_lease' = 'false' IS NOT TRUE THEN
+        PERFORM @schema@.fencepost_begin_work((call || '{"on_commit": "allow"}')::text, callers_path);
+    END IF;
     unused := set_config('lock_timeout', coalesce(call ->> 'wait_ms', usual_wait), true);
     -- The user's triggers can skip our updates by this setting. Writes of other triggers have another depth.
     unused := set_config('fencepost.advancing', pg_trigger_depth()::text, true);

@@ -21,7 +21,6 @@ DECLARE
     has_verdict boolean;
     doubt       text;
     doubts      jsonb;
-    unused      text;
 BEGIN
     IF call IS NULL THEN
         RAISE EXCEPTION 'the work has tried to commit before its rows were checked, which has rolled it back'
@@ -35,9 +34,6 @@ BEGIN
             USING ERRCODE = 'FP016', CONSTRAINT = 'fencepost_unchecked',
             HINT = 'leave that to `fenced`, or in plain SQL, call fencepost_begin_work after BEGIN';
     END IF;
-    -- The work may have replaced its leases by a bypass.
-    unused := @schema@.fencepost_begin_work(
-        jsonb_build_object('rows', call -> 'rows', 'on_commit', 'allow', 'shares_lease', false)::text, callers_path);
 
     FOR entry IN SELECT jsonb_array_elements(call -> 'advanced') LOOP
         -- A row that the work has inserted can have the fence of the first lease.
@@ -52,10 +48,14 @@ BEGIN
                 THEN txid_status(txid_current() - age(writer)) = 'in progress' END IS TRUE AS is_written_here) AS state;
 
         has_verdict := true;
-        IF NOT seen.are_ours THEN
-            -- Only the table knows whose fence a row has, so let it judge an update, and undo that.
-            has_verdict := false;
+        IF NOT seen.are_ours OR seen.count > (entry ->> 'count')::bigint THEN
+            -- Only the table knows whose fence a row has, and which lock a new row belongs to. So let it judge an update,
+            -- and undo that.
+            has_verdict := seen.are_ours;
             BEGIN
+                -- The work may have replaced its leases by a bypass.
+                PERFORM @schema@.fencepost_begin_work(
+                    jsonb_build_object('rows', call -> 'rows', 'on_commit', 'allow', 'shares_lease', false)::text, callers_path);
                 PERFORM FROM @schema@.fencepost_visit_rows(entry, 'touch', NULL, callers_path);
                 has_verdict := NOT EXISTS (
                     SELECT FROM @schema@.fencepost_visit_rows(entry, 'read', NULL, callers_path)

@@ -20,7 +20,8 @@
 {begin}$source$), ('check_rows', 'text', 'text', 'VOLATILE', $source$
 {check}$source$)
         UNION ALL
-        SELECT name, 'jsonb, text, text[]', 'TABLE (fence bigint, writer xid, locker xid, place tid, key jsonb)', volatility, $source$
+        -- With the usual estimate of 1,000 rows, the server would plan the callers' queries again for each call.
+        SELECT name, 'jsonb, text, text[]', 'TABLE (fence bigint, writer xid, locker xid, place tid, key jsonb) ROWS 1', volatility, $source$
 {rows}$source$ FROM (VALUES ('visit_rows', 'VOLATILE'), ('read_rows', 'STABLE')) AS twins (name, volatility)
     ) AS wanted (name, types, results, volatility, template)
     CROSS JOIN format('%s.fencepost_%s', id::regnamespace, name) AS routine

@@ -1,7 +1,7 @@
 //! The functions of fenced transactions, called as any driver would. `tests/database-cases` covers them through the clients.
 
 use fencepost_core::url::StoreUrl;
-use fencepost_postgres::fenced::{FencedTable, STALE_FENCE};
+use fencepost_postgres::fenced::{FencedTable, STALE_FENCE, WRONG_LOCK};
 use fencepost_servers::{ClientLog, PostgresServer};
 use tokio_postgres::Client;
 
@@ -86,6 +86,20 @@ async fn a_row_that_is_gone_passes_only_for_a_caller_that_asks_the_store() {
     for (id, options, expected) in [(1, "", "FP012"), (2, r#""can_ask_store": true,"#, r#"{"a": "gone"}"#)] {
         let advanced = begin(&client, &order(id, options)).await;
         server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE id = {id}"));
+        assert_eq!(verdict(&client, &advanced).await, expected);
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_named_row_cannot_be_created_under_another_lock_than_its_declared_one() {
+    let (server, client) = strict(ORDERS).await;
+    let new_order = call(r#""table": "orders", "key": {"id": 3}, "missing_ok": true"#, "");
+    for (lock, expected) in [("a", r#"{"a": "new"}"#), ("orders/{id}", WRONG_LOCK)] {
+        let table = FencedTable::new("orders").unwrap().strict().lock(lock).unwrap();
+        server.sql("postgres", &table.install_statements().join(";"));
+        let advanced = begin(&client, &new_order).await;
+        client.batch_execute("INSERT INTO orders VALUES (3, 0)").await.unwrap();
         assert_eq!(verdict(&client, &advanced).await, expected);
     }
 }

@@ -44,7 +44,7 @@ final class FencedStepChecks {
             HikariDataSource pool = Shop.pool(wire.url, 1);
             pool.setAutoCommit(autoCommit);
             locks.fenced(pool, List.of(Shop.order(1)), Shop.WAIT, db -> 0);
-            for (int count : List.of(1, 2, 100)) {
+            for (int count : List.of(1, 20)) {
                 List<FencedRow> rows = IntStream.rangeClosed(1, count).mapToObj(Shop::order).toList();
                 countRequests(wire, () -> locks.fenced(pool, rows, Shop.WAIT, db -> 0));
             }

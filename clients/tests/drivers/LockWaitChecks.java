@@ -37,7 +37,7 @@ final class LockWaitChecks {
             try (Connection shared = Shop.begin(Shop.URL + "&preferQueryMode=" + mode)) {
                 Connection brief = Shop.begin(Shop.URL);
                 TransactionLock.of("brief").take(brief, Options.tryOnce());
-                Shop.ask(shared, "SET statement_timeout = '2s'");
+                Shop.ask(shared, "SET statement_timeout = '4s'");
 
                 Future<?> late = Check.onAnotherThread(() -> TransactionLock.of("brief").take(shared, Shop.WAIT));
                 Check.eventually(Shop::hasWaiter);

@@ -35,6 +35,7 @@ from sqlalchemy.orm import (
     selectinload,
 )
 from sqlalchemy.orm.exc import StaleDataError
+from writers import LIBRARIES, Writer, column
 
 import fencepost
 import fencepost.django
@@ -274,6 +275,18 @@ def test_a_missing_row_is_inserted_only_into_a_strict_table(shop: Shop, fencepos
                 insert(4)
     with shop.engine.connect() as connection:
         assert set(connection.scalars(sa.select(Order.id))) == {1, 2, 3, 42}
+
+
+def test_a_missing_row_is_inserted_only_under_its_declared_lock(shop: Shop, fencepost_store: MemoryStore) -> None:
+    def insert(execute: Callable[[str], object]) -> None:
+        execute("INSERT INTO orders (id, total) VALUES (7, 0)")
+
+    shop.execute(*sql.install_statements(shop.engine.name, "orders", lock="orders/{id}"))
+    with fencepost_store.locks.lock("orders/8") as lease:
+        for writer in (Writer(shop, library) for library in LIBRARIES):
+            with pytest.raises(fencepost.Invalid, match="belongs to the lock orders/7"):
+                writer.run(insert, lease, writer.rows(id=7), missing_ok=True)
+    assert column(shop, "SELECT id FROM orders") == [42]
 
 
 def test_a_query_that_loads_related_rows_is_refused(shop: Shop, fencepost_store: MemoryStore) -> None:

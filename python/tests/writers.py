@@ -42,7 +42,7 @@ class Writer:
             return django_state().apps.get_model("shop.Order").objects.filter(**where)
         return sql.Rows("orders", **where) if self.library == "dbapi" else sa.select(Order).filter_by(**where)
 
-    def run(self, work: Callable[[Callable[[str], Any]], object], *named: Any) -> None:
+    def run(self, work: Callable[[Callable[[str], Any]], object], *named: Any, **options: Any) -> None:
         def isolate(execute: Callable[[str], object]) -> None:
             if self.isolation:
                 scope = "SESSION" if self.shop.is_mysql else "SESSION CHARACTERISTICS AS"
@@ -56,7 +56,8 @@ class Writer:
             for statement in self.setup:
                 await session.execute(sa.text(statement))
 
-        options: Any = {"setup": set_up_async if self.library == "asyncio" else set_up} if self.setup else {}
+        if self.setup:
+            options["setup"] = set_up_async if self.library == "asyncio" else set_up
 
         def in_session(session: Any) -> None:
             self.commit, self.savepoint = session.commit, session.begin_nested

@@ -95,7 +95,9 @@ pub(crate) fn fence_setting(is_advance: bool, leases: Vec<(String, i64)>) -> Str
 #[pyfunction]
 pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
     let statements = [
-        ("prepare", postgres::PREPARE),
+        ("advance_rows", postgres::ADVANCE_ROWS),
+        ("begin_work", postgres::BEGIN_WORK),
+        ("check_rows", postgres::CHECK_ROWS),
         ("declare", postgres::DECLARE),
         ("lock_refusal", postgres::LOCK_REFUSAL),
         ("lock_try", postgres::LOCK_TRY),

@@ -163,7 +163,7 @@ def jobs(page):
       .map((bar) => [bar.className, bar.offsetHeight])""")
     if [outcome for outcome, _ in bars[-2:]] != ["succeeded", "lease_lost"] or bars[-2][1] >= bars[-1][1]:
         yield f"the bars are {bars}"
-    page.for_the_manual("jobs.png", 760)
+    page.for_the_manual("jobs.png", 742)
     page.value("document.querySelector('[data-name=nightly-report] summary').click()")
     yield from page.shows("exit code 3 · cron@<b>db</b>", "#jobs")
     yield from page.shows("<i>no paper</i>", "[data-name=nightly-report] .stderr")
@@ -202,7 +202,7 @@ def elections(page):
     yield from page.shows("1 waiter, 2 standbys", "#count")
     yield from page.shows("deploy", ".lock")
     page.value("document.querySelector('.waiters summary').click()")
-    page.for_the_manual("service.png", 640)
+    page.for_the_manual("service.png", 530)
     yield from fits(page, "election")
     streams[0].close()
     yield from page.shows("leader web-2:8080 term", "#locks")

@@ -113,7 +113,7 @@ def pausing(page):
 
 def retry(page):
     """Between two attempts, the row doesn't take the next tick for the next run."""
-    begin = '{"schedule": "0 0 1 1 *", "attempts": 3, "allowed_delay": "300d"}'
+    begin = json.dumps({"schedule": f"0 {(time.gmtime().tm_hour + 12) % 24} * * *", "attempts": 3})
     owner = json.load(ask("POST", "/v1/jobs/retried/begin", begin))["owner"]
     ask("POST", "/v1/jobs/retried/finish", json.dumps({"owner": owner, "outcome": "failed"})).read()
     page.open(f"{EVERYBODY}/#view=jobs")

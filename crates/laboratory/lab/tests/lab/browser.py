@@ -44,7 +44,6 @@ class Browser:
         os.close(events)
         self.number, self.heard, self.session = 0, b"", None
         self.loaded = False
-        signal.alarm(90)  # a browser that says nothing more must not hold up the tests
         target = self.ask("Target.createTarget", url="about:blank")["targetId"]
         self.session = self.ask("Target.attachToTarget", targetId=target, flatten=True)["sessionId"]
         self.ask("Page.enable")
@@ -62,6 +61,7 @@ class Browser:
         return message
 
     def ask(self, method, **parameters):
+        signal.alarm(90)  # a browser that says nothing more must not hold up the tests
         self.number += 1
         question = {"id": self.number, "method": method, "params": parameters}
         if self.session:

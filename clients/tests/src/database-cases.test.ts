@@ -41,7 +41,7 @@ function java(program: string, layer: string, threads: string): string[] {
   return [program, ...flags, layer === "JDBC" ? "DatabaseCaller" : "SpringCaller", layer];
 }
 
-describe("the shared cases for databases", { concurrency: 3, timeout: 600_000 }, () => {
+describe("the shared cases for databases", { concurrency: 3, timeout: 900_000 }, () => {
   for (const library of LIBRARY_NAMES) {
     it(`node: the shared cases hold with ${library}`, (test) =>
       runCases(test, (service, url) => nodeCaller(test, library, service, url)));

@@ -71,12 +71,19 @@ async function longWaits(test: TestContext, name: LibraryName, { url, pool, lock
   const holder = await pool.connect();
   await holder.query("BEGIN; SELECT FROM orders WHERE id = 1 FOR UPDATE");
   await transactionLock(holder, "busy");
+  const endHolder = async () => {
+    await eventually(
+      async () => (await pool.query("SELECT DISTINCT pid FROM pg_locks WHERE NOT granted")).rowCount === 2,
+    );
+    await sleep(QUERY_TIMEOUT_MS + 200);
+    await holder.query("ROLLBACK").then(() => holder.release());
+  };
   const before = await total();
   await Promise.all([
     transaction((tx) => transactionLock(lockable(tx), "busy", { waitMs: 60_000 })),
     locks.fenced(db, ORDER, (tx) => send(tx, ADD_ONE)),
     name === "Prisma" && locks.fenced(db, { ...ORDER, lock: "orders/2", key: { id: 2 } }, () => sleep(5500)),
-    sleep(QUERY_TIMEOUT_MS + 500).then(() => holder.query("ROLLBACK").then(() => holder.release())),
+    endHolder(),
   ]);
   assert.equal(await total(), before + 1);
 }

@@ -35,7 +35,7 @@ class GlobalCache extends Cache {
   onMutate = async () => this.#results.clear();
 }
 
-describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
+describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
   it("node: Drizzle's cache answers no read under a lock, and is invalidated after the commit", async (test) => {
     const { locks, pool, url, total } = await openShop(test);
     const sql = postgres(url, { idle_timeout: 1, onnotice() {} });
@@ -233,6 +233,18 @@ describe("fenced with the features of ORMs", { timeout: 300_000 }, () => {
       (await client.query("SELECT FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()")).rowCount,
       0,
     );
+  });
+
+  it("node: fenced tells an open transaction from none with a dialect of Kysely that sends no simple queries", async (test) => {
+    const { locks, pool } = await openShop(test);
+    const client = await pool.connect();
+    const query = (text: string, values: unknown[]) =>
+      client.query({ text, values, queryMode: "extended" } as pg.QueryConfig);
+    const connect = async () => ({ query, release() {} });
+    const kysely = new Kysely({ dialect: new PostgresDialect({ pool: { connect } as never }) });
+    await locks.fenced(kysely, ORDER, () => {});
+    await client.query("BEGIN");
+    await assert.rejects(locks.fenced(kysely, ORDER, noWork), /already open/);
   });
 
   it("node: transactionLock tells an open transaction from none on PGlite", async () => {

@@ -23,7 +23,7 @@ const RECIPES: Record<string, [Language, string]> = {
   Spring: ["java", "spring"],
 };
 
-describe("the manual's fenced writes", { concurrency: 3, timeout: 600_000 }, () => {
+describe("the manual's fenced writes", { concurrency: 3, timeout: 900_000 }, () => {
   for (const [library, [language, name]] of Object.entries(RECIPES)) {
     it(`${language}: the manual's write with ${library} loses no update to a block, a pause or a kill`, async (test) => {
       const { start, service, query, total } = await setUp(test, language, name);

@@ -125,8 +125,14 @@ export function timeoutOf(client: PgClient): number {
 }
 
 export async function refuseOpenTransaction(send: SendStatement): Promise<void> {
-  const rows = await send(IS_OUTSIDE).catch((error) => (findServerError(error, "25P02") ? [] : Promise.reject(error)));
-  if (firstRow(rows)[0] !== true) throw insideTransaction();
+  const rows = await send(IS_OUTSIDE).catch((error) => {
+    throw findServerError(error, "25P02") ? insideTransaction() : error;
+  });
+  if (firstRow(rows)[0] === true) return;
+  // That statement never says so to a driver that sends no simple queries, as some dialects of Kysely have.
+  await send("SELECT pg_catalog.set_config('fencepost.probe', 'open', true)");
+  const [probe] = firstRow(await send("SELECT pg_catalog.current_setting('fencepost.probe', true)"));
+  if (probe === "open") throw insideTransaction();
 }
 
 /** Runs `use`, which begins a transaction, on a connection that has none. Commits if it returns. */

@@ -201,7 +201,8 @@ class Block:
 
     def _confirm(self, doubts: Sequence[Doubt]) -> None:
         """Ask the store about the locks whose rows leave a doubt."""
-        gone, new, hidden = ([lock for lock, reason in doubts if reason == each] for each in ("gone", "new", "hidden"))
+        new, hidden = ([lock for lock, reason in doubts if reason == each] for each in ("new", "hidden"))
+        gone = [lock for lock, reason in doubts if reason not in ("new", "hidden")]
         # A query can lack some rows although it has found others.
         new += [part.lock for part in self.parts if self.missing_ok]
         # If the store still has the lease, no newer holder has deleted or changed the rows.

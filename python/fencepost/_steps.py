@@ -27,7 +27,7 @@ class Doubt(NamedTuple):
     """A lock whose rows don't prove that no newer holder has come, so that the store has to confirm its lease."""
 
     lock: str
-    reason: Literal["gone", "new", "hidden"]
+    reason: Literal["gone", "changed", "new", "hidden"]
     """A row is deleted or changed; it may have got no fence from the advance; or it doesn't show its writer."""
 
 

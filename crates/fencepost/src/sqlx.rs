@@ -28,6 +28,7 @@
 //! }
 //! ```
 
+mod attempts;
 mod checkout;
 mod database;
 mod error;
@@ -40,7 +41,6 @@ mod row;
 mod run_fenced;
 #[cfg(feature = "sqlx-postgres")]
 mod transaction_lock;
-mod tries;
 mod turns;
 
 #[cfg(feature = "sqlx-postgres")]

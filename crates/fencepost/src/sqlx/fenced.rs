@@ -16,10 +16,10 @@ use sqlx::Pool;
 
 use super::{
     Database, Error, Row,
+    attempts::Attempts,
     checkout::Checkout,
     database::{Begun, Call, State, Statement},
     error::is_disconnect,
-    tries::Tries,
     turns,
 };
 
@@ -131,17 +131,17 @@ pub(super) async fn run<DB: Database, T, E: From<Error>>(
     }
     let turn = turns::take(pool, &call).await?;
 
-    let mut tries = Tries::new();
+    let mut attempts = Attempts::new();
     let mut checkout;
     let begun = loop {
         call.rows.iter().try_for_each(Row::check)?;
         checkout = Checkout::acquire(pool).await.map_err(Error::from)?;
-        let failure = match checkout.begin(&call, tries.wait).await {
+        let failure = match checkout.begin(&call, attempts.wait).await {
             Ok(begun) => break begun,
             Err(failure) => failure,
         };
         checkout.release();
-        tries.pause_after(failure, pool).await?;
+        attempts.pause_after(failure, pool).await?;
     };
 
     let outcome = turn.run(run_work(begun, &call, work)).await;

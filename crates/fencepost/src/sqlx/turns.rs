@@ -5,14 +5,22 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
 };
 
-use fencepost_core::owner::Owner;
+use fencepost_core::{
+    clock::{BootClock, within},
+    owner::Owner,
+};
 use sqlx::Pool;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
 use super::{Database, Error, database::Call};
+
+/// A shorter wait is normal for a leader that writes several batches at once.
+const WARN_AFTER: Duration = Duration::from_secs(5);
 
 /// A lease, and how many calls under it are around this one. A nested call on another database has a queue of its own.
 type Queue = (Owner, usize);
@@ -54,7 +62,7 @@ pub(super) async fn take<DB: Database>(pool: &Pool<DB>, call: &Call<'_, DB>) -> 
             ));
         }
         let depth = uses.iter().filter(|outer| outer.lease == lease).count();
-        guards.push(mutex_of((lease, depth)).lock_owned().await);
+        guards.push(wait_for_turn((lease, depth)).await);
         uses.push(own);
     }
     Ok(Turn { uses, _guards: guards })
@@ -65,6 +73,19 @@ impl Turn {
     pub(super) async fn run<T>(self, work: impl Future<Output = T>) -> T {
         OUTER.scope(self.uses, work).await
     }
+}
+
+/// A task that the work has spawned and awaits looks like any other caller, so we can only warn of that deadlock.
+async fn wait_for_turn(queue: Queue) -> OwnedMutexGuard<()> {
+    let mut turn = pin!(mutex_of(queue).lock_owned());
+    if let Some(guard) = within(&BootClock, WARN_AFTER, &mut turn).await {
+        return guard;
+    }
+    tracing::warn!(
+        "`fenced` is waiting for other calls under its lease, which take turns; if the work of one of them waits for this \
+         call, both hang forever, so name all rows in that outer call instead"
+    );
+    turn.await
 }
 
 fn mutex_of(queue: Queue) -> Arc<AsyncMutex<()>> {

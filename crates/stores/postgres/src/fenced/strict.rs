@@ -130,6 +130,8 @@ impl StrictTable {
                 advance = include_str!("../sql/fenced_advance.sql"),
                 begin = include_str!("../sql/fenced_begin.sql"),
                 check = include_str!("../sql/fenced_check.sql"),
+                describe = include_str!("../sql/fenced_describe.sql"),
+                judge = include_str!("../sql/fenced_judge.sql"),
                 rows = include_str!("../sql/fenced_rows.sql"),
             ),
             owners = include_str!("../sql/strict_owners.sql"),

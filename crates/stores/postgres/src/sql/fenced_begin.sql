@@ -35,7 +35,7 @@ BEGIN
 
     -- The triggers cannot tell two calls under one lease apart, so those take turns. A successor has another fence, and so
     -- never waits for the turn of a paused holder, as it would if we locked the rows.
-    IF call -> 'shares_lease' = 'false' IS NOT TRUE THEN
+    IF coalesce((call ->> 'shares_lease')::boolean, true) THEN
         FOR lease IN
             SELECT DISTINCT hashtextextended(value ->> 'lock', (value ->> 'fence')::bigint) AS turn, value ->> 'lock' AS lock
             FROM jsonb_array_elements(call -> 'rows') ORDER BY 1
@@ -43,7 +43,7 @@ BEGIN
             CONTINUE WHEN pg_try_advisory_xact_lock(lease.turn);
             usual_wait := current_setting('lock_timeout');
             BEGIN
-                PERFORM set_config('lock_timeout', coalesce(call ->> 'wait_ms', usual_wait), true);
+                PERFORM set_config('lock_timeout', greatest((call ->> 'wait_ms')::int, 1)::text, true) WHERE call ->> 'wait_ms' IS NOT NULL;
                 PERFORM pg_advisory_xact_lock(lease.turn);
                 PERFORM set_config('lock_timeout', usual_wait, true);
             EXCEPTION WHEN lock_not_available THEN
@@ -75,8 +75,9 @@ BEGIN
         -- rows that this transaction has deleted since, with our transaction as their xmax.
         EXECUTE format($guard$
             DECLARE fencepost_check_commit CURSOR WITH HOLD FOR SELECT %1$s.fencepost_check_rows((
-                SELECT %2$L || jsonb_build_object('advanced', jsonb_agg(entry || jsonb_build_object('own_places',
-                    ARRAY(SELECT place FROM %1$s.fencepost_read_rows(entry, 'read', NULL, %4$L) WHERE age(locker) = 0))))
+                SELECT %2$L || jsonb_build_object('advanced', jsonb_agg(entry || jsonb_build_object('own_keys', ARRAY(
+                    SELECT key FROM %1$s.fencepost_read_rows(entry, 'read', ARRAY(SELECT jsonb_object_keys(entry -> 'key')), %4$L)
+                    WHERE age(locker) = 0))))
                 FROM jsonb_array_elements(%3$L) AS entry
             )::text, %4$L)
         $guard$, @schema_text@, call - 'advanced' || '{"on_commit": "allow", "can_ask_store": false}', call -> 'advanced', callers_path);

@@ -1,4 +1,4 @@
--- The source of fencepost_visit_rows, the only place where a fenced transaction touches the user's table. It is also the
+-- The source of fencepost_visit_rows, which sends all statements of a fenced transaction on the user's rows. It is also the
 -- source of fencepost_read_rows, which is STABLE, and so sees the rows as the snapshot of its caller has them.
 --
 -- $1  an entry of `advanced`, as fenced_advance.sql describes it
@@ -10,24 +10,29 @@
 -- $4  the caller's search_path. The statement runs with it, because the user's triggers may need it, and so that a key
 --     is compared as in the user's own queries, where a type such as citext has an operator of its own.
 --
--- `writer`, `locker` and `place` are xmin, xmax and ctid, or null if a view or a column grant hides those.
+-- `writer` and `locker` are xmin and xmax, or null if a view or a column grant hides those.
 DECLARE
     entry        ALIAS FOR $1;
     action       ALIAS FOR $2;
     key_columns  ALIAS FOR $3;
     callers_path ALIAS FOR $4;
     target    regclass := (entry ->> 'relation')::oid;
-    is_silent boolean := action = 'touch';
+    returns_rows boolean := action <> 'touch';
     condition text;
     results   text;
     statement text;
 BEGIN
+    -- Appending to '[]' turns a single value into a list. A literal gets its column's type by itself, except for a
+    -- composite type, for which it needs the CASE.
     SELECT string_agg(CASE WHEN list IS NULL THEN 'false' ELSE format('%I IN (%s)', name, list) END, ' AND ') INTO condition
     FROM jsonb_each(entry -> 'key') AS part (name, given),
-        LATERAL (SELECT string_agg(quote_literal(value), ', ') FROM jsonb_array_elements_text('[]' || given)) AS listed (list);
+        LATERAL (
+            SELECT string_agg(format(CASE WHEN value LIKE '(%' THEN 'CASE WHEN false THEN %I ELSE %L END' ELSE '%2$L' END, name, value), ', ')
+            FROM jsonb_array_elements_text('[]' || given)
+        ) AS listed (list);
 
     results := format('coalesce(%I, 0)::bigint, %s, ', entry ->> 'column', CASE WHEN entry -> 'shows_writer' = 'true'
-        THEN 'xmin, xmax, ctid' ELSE 'NULL::pg_catalog.xid, NULL::pg_catalog.xid, NULL::pg_catalog.tid' END);
+        THEN 'xmin, xmax' ELSE 'NULL::pg_catalog.xid, NULL::pg_catalog.xid' END);
     IF key_columns IS NULL THEN
         results := results || 'NULL::pg_catalog.jsonb';
     ELSE
@@ -44,11 +49,11 @@ BEGIN
             || CASE WHEN action = 'lock' AND entry -> 'is_lockable' = 'true' THEN ' FOR NO KEY UPDATE' ELSE '' END;
     END IF;
 
-    -- The function's own SET ends this change, and nothing else in it may look up a name in that path.
+    -- The function's own SET ends this change. Nothing below may use an operator, which would be looked up in that path.
     callers_path := set_config('search_path', callers_path, true);
-    IF is_silent THEN
-        EXECUTE statement;
-    ELSE
+    IF returns_rows THEN
         RETURN QUERY EXECUTE statement;
+    ELSE
+        EXECUTE statement;
     END IF;
 END

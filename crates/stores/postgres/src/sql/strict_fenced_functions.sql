@@ -1,7 +1,7 @@
     -- A step of strict_table.sql: adds to `routines` the statements for the functions of fenced transactions that are missing
     -- or out of date. The files fenced_*.sql have their sources, in which @schema@ stands for their schema.
     --
-    -- They run with the caller's rights, so everybody may call them. Their last parameter is the caller's search_path, which
+    -- They run with the caller's permissions, so everybody may call them. Their last parameter is the caller's search_path, which
     -- they need for the user's tables, and could not read once their own applies. The parameters have no names, because
     -- PostgREST would then offer the functions to the users of a web application.
     --
@@ -18,10 +18,12 @@
         VALUES ('advance_rows', 'text', 'text', 'VOLATILE', $source$
 {advance}$source$), ('begin_work', 'text', 'text', 'VOLATILE', $source$
 {begin}$source$), ('check_rows', 'text', 'text', 'VOLATILE', $source$
-{check}$source$)
+{check}$source$), ('describe_rows', 'jsonb', 'jsonb', 'VOLATILE', $source$
+{describe}$source$), ('judge_rows', 'jsonb, bigint[], boolean', 'boolean', 'VOLATILE', $source$
+{judge}$source$)
         UNION ALL
         -- With the usual estimate of 1,000 rows, the server would plan the callers' queries again for each call.
-        SELECT name, 'jsonb, text, text[]', 'TABLE (fence bigint, writer xid, locker xid, place tid, key jsonb) ROWS 1', volatility, $source$
+        SELECT name, 'jsonb, text, text[]', 'TABLE (fence bigint, writer xid, locker xid, key jsonb) ROWS 1', volatility, $source$
 {rows}$source$ FROM (VALUES ('visit_rows', 'VOLATILE'), ('read_rows', 'STABLE')) AS twins (name, volatility)
     ) AS wanted (name, types, results, volatility, template)
     CROSS JOIN format('%s.fencepost_%s', id::regnamespace, name) AS routine

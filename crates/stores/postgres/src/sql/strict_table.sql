@@ -72,6 +72,7 @@ BEGIN
     IF key.names IS NULL THEN
         RAISE invalid_table_definition USING MESSAGE = format('%s is not fenced: it has no primary key', target),
             HINT = CASE WHEN EXISTS (SELECT FROM pg_inherits WHERE inhrelid = target) THEN 'fence its parent instead'
+                WHEN (SELECT relkind FROM pg_class WHERE oid = target) = 'v' THEN 'fence the table below this view, which also covers its views'
                 ELSE 'add one, so that the fence of a deleted row can be kept' END;
     END IF;
 

@@ -124,6 +124,81 @@ async fn a_row_that_comes_to_match_a_condition_does_not_hide_a_deleted_one() {
     client.batch_execute("INSERT INTO orders VALUES (2, 2, 0)").await.unwrap();
     server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE (shop, id) = (1, 2)"));
     assert_eq!(verdict(&client, &advanced).await, "FP012");
+
+    let some_missing = r#""table": "orders", "key": {"shop": 2, "id": [1, 9]}, "expect": "each", "missing_ok": true"#;
+    let advanced = begin(&client, &call(some_missing, "")).await;
+    client.batch_execute("INSERT INTO orders VALUES (2, 9, 0)").await.unwrap();
+    server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE (shop, id) = (2, 1)"));
+    assert_eq!(verdict(&client, &advanced).await, "FP012");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_check_during_a_commit_tells_the_works_own_deletes_from_those_of_a_newer_holder() {
+    let (server, client) = strict(
+        "CREATE TABLE orders (id int PRIMARY KEY, total int) PARTITION BY LIST (id); \
+         CREATE TABLE odd PARTITION OF orders FOR VALUES IN (1, 3); CREATE TABLE even PARTITION OF orders DEFAULT; \
+         INSERT INTO orders SELECT generate_series(1, 4), 0",
+    )
+    .await;
+    let orders = |ids| {
+        call(&format!(r#""table": "orders", "key": {{"id": {ids}}}, "expect": "each""#), r#""on_commit": "check","#)
+    };
+
+    begin(&client, &orders("[1, 2]")).await;
+    let own = "SAVEPOINT inner_work; UPDATE orders SET total = 1 WHERE id = 1; RELEASE inner_work; DELETE FROM orders WHERE id = 2";
+    assert_eq!(outcome(&client, &format!("{own}; COMMIT")).await, ACCEPTED);
+
+    begin(&client, &orders("[3, 4]")).await;
+    server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE id = 4"));
+    assert_eq!(outcome(&client, "UPDATE orders SET total = 1 WHERE id = 3; COMMIT").await, "FP012");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_row_that_an_earlier_holder_has_inserted_meanwhile_gets_our_fence() {
+    let (server, client) = strict(ORDERS).await;
+    let advanced = begin(&client, &call(r#""table": "orders", "key": {"id": 3}, "missing_ok": true"#, "")).await;
+    server.sql("postgres", "SELECT fencepost_add_fence('a', 6); INSERT INTO orders VALUES (3, 0)");
+    run(&client, "fencepost_check_rows", &advanced).await.unwrap();
+    client.batch_execute("COMMIT").await.unwrap();
+    assert_eq!(server.value("postgres", "SELECT fence FROM orders WHERE id = 3"), "7");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_view_is_locked_and_does_not_take_the_fence_of_another_lease_for_its_own() {
+    let (server, client) = strict(ORDERS).await;
+    server.sql(
+        "postgres",
+        "CREATE VIEW joined AS SELECT orders.* FROM orders JOIN orders AS twin USING (id); \
+         CREATE VIEW grouped AS SELECT id, max(fence) AS fence FROM orders GROUP BY id; \
+         CREATE FUNCTION pass_on() RETURNS trigger LANGUAGE plpgsql AS \
+         'BEGIN UPDATE orders SET fence = fence WHERE id = OLD.id; RETURN NEW; END'; \
+         CREATE TRIGGER pass_on INSTEAD OF UPDATE ON joined FOR EACH ROW EXECUTE FUNCTION pass_on(); \
+         CREATE TRIGGER pass_on INSTEAD OF UPDATE ON grouped FOR EACH ROW EXECUTE FUNCTION pass_on()",
+    );
+    for (view, is_locked) in [("joined", true), ("grouped", false)] {
+        let advanced = begin(&client, &call(&format!(r#""table": "{view}", "key": {{"id": 1}}"#), "")).await;
+        run(&client, "fencepost_check_rows", &advanced).await.unwrap();
+        let probe = server.try_sql("postgres", "SELECT FROM orders WHERE id = 1 FOR UPDATE NOWAIT");
+        assert_eq!(probe.is_err(), is_locked, "{view}");
+        client.batch_execute("ROLLBACK").await.unwrap();
+    }
+
+    let two_leases = r#"[{"lock": "b", "fence": 8}, {"lock": "a", "fence": 7, "table": "joined", "key": {"id": 2}}]"#;
+    let advanced = begin(&client, two_leases).await;
+    server.sql("postgres", &format!("{NEWER_HOLDER}; UPDATE orders SET total = 1 WHERE id = 2"));
+    assert_eq!(verdict(&client, &advanced).await, STALE_FENCE);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_key_can_have_a_composite_type() {
+    let (_server, client) =
+        strict("CREATE TYPE pair AS (a int, b text); CREATE TABLE orders (id pair PRIMARY KEY); INSERT INTO orders VALUES ('(1,x)')").await;
+    let advanced = begin(&client, &call(r#""table": "orders", "key": {"id": "(1,x)"}"#, "")).await;
+    assert_eq!(verdict(&client, &advanced).await, ACCEPTED);
 }
 
 #[tokio::test]

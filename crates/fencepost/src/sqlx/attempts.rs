@@ -2,13 +2,13 @@
 //!
 //! # Design
 //!
-//! **The advance waits for a locked row in limited tries, and gives its connection back between them.** `sqlx` does not
+//! **The advance waits for a locked row in limited attempts, and gives its connection back between them.** `sqlx` does not
 //! cancel the statement of a dropped future, but the lease passes on. So without a limit, each caller that gives up
-//! behind a paused holder would leave a blocked connection. The tries grow, so a statement outlives its caller by less
-//! than that caller has waited, or by the first try. Rejected: tries of a fixed length, with which frequent callers
+//! behind a paused holder would leave a blocked connection. The attempts grow, so a statement outlives its caller by less
+//! than that caller has waited, or by the first attempt. Rejected: attempts of a fixed length, with which frequent callers
 //! still fill the pool; `NOWAIT`, which never gets a row that others lock in turn.
 //!
-//! **The user's timeouts count all tries together.** The server sees only single tries, so the client measures the
+//! **The user's timeouts count all attempts together.** The server sees only single attempts, so the client measures the
 //! time, and then lets the server raise its usual error.
 
 use std::time::Duration;
@@ -25,21 +25,21 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(800);
 /// Short enough for callers that give up after a second.
 const WARN_AFTER: Duration = Duration::from_millis(500);
 
-/// The tries to advance the rows of one call.
-pub(super) struct Tries {
-    /// How long the next try waits for a locked row.
+/// The attempts to advance the rows of one call.
+pub(super) struct Attempts {
+    /// How long the next attempt waits for a locked row.
     pub(super) wait: Duration,
     conflicts: u32,
     first_timeout: Option<Moment>,
     has_warned: bool,
 }
 
-impl Tries {
+impl Attempts {
     pub(super) fn new() -> Self {
         Self { wait: FIRST_WAIT, conflicts: 0, first_timeout: None, has_warned: false }
     }
 
-    /// Waits until the next try is due: not at all after a conflict, and for a pause after a try that has timed out on
+    /// Waits until the next attempt is due: not at all after a conflict, and for a pause after an attempt that has timed out on
     /// a locked row. Any other `failure` is final, and so is the end of the user's own timeout.
     pub(super) async fn pause_after<DB: Database>(&mut self, failure: NotBegun, pool: &Pool<DB>) -> Result<(), Error> {
         let obstacle = match failure {
@@ -70,9 +70,9 @@ impl Tries {
     }
 }
 
-/// How long the next try may wait for the row. This grows without a limit, so that some try outlasts any queue for the
+/// How long the next attempt may wait for the row. This grows without a limit, so that some attempt outlasts any queue for the
 /// row, or a slow lookup on MySQL. It grows only by doubling, because MySQL needs a separate statement text for each
-/// value, and starts again from [`FIRST_WAIT`] if the try would outlast the user's timeout.
+/// value, and starts again from [`FIRST_WAIT`] if the attempt would outlast the user's timeout.
 fn next_wait(wait: Duration, waited: Duration, left: Duration) -> Duration {
     let may_double = wait * 2 <= LONGEST_PAUSE.max(waited / 2);
     let next = if may_double { wait * 2 } else { wait };
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_tries_grow_with_the_time_waited_and_end_with_the_users_timeout() {
+    fn the_attempts_grow_with_the_time_waited_and_end_with_the_users_timeout() {
         let ms = Duration::from_millis;
         assert_eq!(next_wait(ms(25), ms(25), Duration::MAX), ms(50));
         assert_eq!(next_wait(ms(800), ms(2400), Duration::MAX), ms(800));

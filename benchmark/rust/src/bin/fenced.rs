@@ -3,9 +3,13 @@
 use std::{collections::HashMap, io::stdin, time::Duration};
 
 use anyhow::{Result, bail};
-use fencepost::{Correctness, Locks, sqlx::Row};
+use fencepost::{
+    Correctness, Locks,
+    clock::{BootClock, Clock, Moment},
+    sqlx::Row,
+};
 use sqlx::{PgConnection, PgPool};
-use tokio::{runtime::Runtime, task::JoinSet, time::Instant};
+use tokio::{runtime::Runtime, task::JoinSet};
 
 const TASKS: usize = 8;
 const ROWS: i32 = 64;
@@ -33,11 +37,11 @@ fn main() -> Result<()> {
         }
 
         let rows = rows.parse()?;
-        let began = Instant::now();
-        let end = began + Duration::from_millis(duration_ms.parse()?);
+        let began = BootClock.now();
+        let end = began.after(Duration::from_millis(duration_ms.parse()?));
         let repeat = |_| clients[&urls].clone().repeat(method.to_owned(), rows, end);
         let counts = runtime.block_on(async { (0..TASKS).map(repeat).collect::<JoinSet<_>>().join_all().await });
-        println!("{} {}", counts.into_iter().sum::<Result<u32>>()?, began.elapsed().as_secs_f64());
+        println!("{} {}", counts.into_iter().sum::<Result<u32>>()?, BootClock.now().since(began).as_secs_f64());
     }
     Ok(())
 }
@@ -48,9 +52,9 @@ impl Client {
     }
 
     /// Returns the number of transactions.
-    async fn repeat(self, method: String, rows: usize, end: Instant) -> Result<u32> {
+    async fn repeat(self, method: String, rows: usize, end: Moment) -> Result<u32> {
         let mut count = 0;
-        while Instant::now() < end {
+        while BootClock.now() < end {
             let mut ids = fastrand::choose_multiple(0..ROWS, rows);
             ids.sort_unstable();
             if method == "fenced" {

@@ -14,7 +14,7 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmark import chart, fleet, hot, instructions, languages, sales, strict, transactions
+from benchmark import chart, fleet, hot, instructions, languages, strict, transactions
 from benchmark.contenders import PEERS
 from benchmark.servers import STORES, Server, start
 from benchmark.tables import table
@@ -164,11 +164,6 @@ def _transactions() -> Parts:
         return {"transactions": transactions.report(server.url)}
 
 
-def _sales() -> Parts:
-    with start("postgres") as postgres, start("redis") as redis:
-        return {"sales": sales.report(postgres.url, f"{redis.url.partition('?')[0]}?fence=clock")}
-
-
 def _strict() -> Parts:
     return {"strict": strict.report(["postgres", "mariadb", "mysql"])}
 
@@ -206,7 +201,6 @@ SECTIONS: dict[str, Callable[..., Parts]] = {
     "instructions": _instructions,
     "transfers": _transfers,
     "transactions": _transactions,
-    "sales": _sales,
     "strict": _strict,
     "crash": _crash,
     "failover": _failover,

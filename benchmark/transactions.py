@@ -68,7 +68,7 @@ class Cost(NamedTuple):
     """What one piece of work needs of the server."""
 
     round_trips: int
-    commits: int  # of transactions that have written
+    transaction_ids: int  # one for each transaction or savepoint that has written
 
 
 def report(url: str, clients: int = CLIENTS, rounds: int = ROUNDS, seconds: float = SECONDS) -> str:
@@ -86,7 +86,7 @@ def report(url: str, clients: int = CLIENTS, rounds: int = ROUNDS, seconds: floa
         ]
         for name, cost in costs.items()
     ]
-    return table(["method", "round trips", "commits", "transfers a second", "÷ FOR UPDATE"], rows)
+    return table(["method", "round trips", "transaction ids", "transfers a second", "÷ FOR UPDATE"], rows)
 
 
 @contextlib.contextmanager

@@ -73,8 +73,8 @@ class Request:
     """One call of `transaction_lock`."""
 
     def __init__(self, dialect: str, names: str | Iterable[str], wait: Span | None, namespace: str | None) -> None:
-        self.goes_on = dialect == "postgresql"
-        if not (self.goes_on or (dialect == "sqlite" and _transactions.is_in_test)):
+        self.is_pending = dialect == "postgresql"
+        if not (self.is_pending or (dialect == "sqlite" and _transactions.is_in_test)):
             for_tests = "; in a test, a `MemoryStore` lets the call pass" if dialect == "sqlite" else ""
             raise Unsupported(
                 f"{dialect} has no named locks that end with a transaction; use PostgreSQL, or `locks.lock`{for_tests}"
@@ -103,7 +103,7 @@ class Request:
         self, connection: Any, send: Callable[[Sequence[Statement]], str], wait: Callable[[Turn], object], style: Style
     ) -> None:
         """Take the locks on the driver's connection. `send` runs statements, and returns the answer of the last."""
-        if not self.goes_on:
+        if not self.is_pending:
             return
         # The driver may block all greenlets of the thread, and one of them may be the holder.
         hub = current_hub()
@@ -111,9 +111,9 @@ class Request:
             wait(turn)
             if not _drivers.is_async(connection):
                 _drivers.sync(connection)
-            while self.goes_on:
+            while self.is_pending:
                 answer = send(self._next_statements(connection, turn, style, may_wait=not hub))
-                self._note(connection, answer)
+                self._handle_answer(connection, answer)
                 if hub and answer not in ("taken", "denied"):
                     hub.select([], [], [], self._deadline.left(_POLL_INTERVAL))
 
@@ -123,7 +123,7 @@ class Request:
         style = Style("${}" if is_asyncpg else "%s", takes_scripts=not is_asyncpg)
         with Turn(_drivers.identity(connection)) as turn:
             await turn.wait_async()
-            while self.goes_on:
+            while self.is_pending:
                 await _drivers.sync_async(connection)
                 if _drivers.commits_each_statement(connection):
                     raise outside_transaction("begin one first, as in `async with connection.transaction():`")
@@ -134,7 +134,7 @@ class Request:
                     answer = await connection.fetchval(last.sql, *last.values or ())
                 else:
                     answer = await _in_one_request(connection, [*earlier, last])
-                self._note(connection, answer)
+                self._handle_answer(connection, answer)
 
     def _next_statements(self, connection: Any, turn: Turn, style: Style, *, may_wait: bool) -> list[Statement]:
         is_first, self._is_first = self._is_first, False
@@ -160,7 +160,7 @@ class Request:
         keys = "{" + ",".join(map(str, self._keys)) + "}"
         return [style.bind("lock_arguments", wait, keys), style.bind("lock_wait"), style.bind("lock_answer", keys)]
 
-    def _note(self, connection: Any, answer: str) -> None:
+    def _handle_answer(self, connection: Any, answer: str) -> None:
         """Raise if the server has refused the locks, or if the wait timeout has expired.
 
         Three answers lead to another round: the key of a busy lock, "later" if the first query has found its one lock
@@ -170,7 +170,7 @@ class Request:
         if answer == "outside" or _drivers.is_idle(connection):
             raise outside_transaction("begin one first")
         if answer == "taken":
-            self.goes_on = False
+            self.is_pending = False
         elif answer == "standby":
             raise Invalid("this server is a standby, where the lock would exclude nobody; connect to the primary")
         elif answer == "snapshot":

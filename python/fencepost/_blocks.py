@@ -33,7 +33,7 @@ from fencepost.states import LockState
 Leases = Union[BaseLock[Any], BaseLease, Mapping[Any, Any]]
 """A request whose lock the block takes itself, one lease, or a dictionary from leases to their rows."""
 
-_ADVANCE_TRIES = 5
+_ADVANCE_ATTEMPTS = 5
 # The seconds from which an advance is logged. One that succeeds may have had thousands of rows.
 _SLOW_FAILURE = 0.5
 _SLOW_SUCCESS = 2.0
@@ -132,7 +132,7 @@ class Block:
 
     def advance(self, transaction: Callable[[], contextlib.AbstractContextManager[Sequence[Database]]]) -> None:
         """Shut older holders out. `transaction()` begins a transaction and yields a connection for each query."""
-        for tries_left in reversed(range(_ADVANCE_TRIES)):
+        for attempts_left in reversed(range(_ADVANCE_ATTEMPTS)):
             try:
                 # A driver may send the advance together with its commit, so the timing ends after that.
                 with contextlib.ExitStack() as timing, transaction() as databases:
@@ -144,7 +144,7 @@ class Block:
                 return
             except Exception as error:
                 # The last writes of an older holder must not make the present one fail.
-                if not (tries_left and has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)):
+                if not (attempts_left and has_code(error, *_codes.CHANGED_SINCE_SNAPSHOT, *_codes.DEADLOCK)):
                     raise
 
     def _steps_for(self, databases: Sequence[Database]) -> Iterator[tuple[int, Steps]]:
@@ -201,10 +201,11 @@ class Block:
 
     def _confirm(self, doubts: Sequence[Doubt]) -> None:
         """Ask the store about the locks whose rows leave a doubt."""
-        new, hidden = ([lock for lock, reason in doubts if reason == each] for each in ("new", "hidden"))
+        new = [lock for lock, reason in doubts if reason == "new"]
+        hidden = [lock for lock, reason in doubts if reason == "hidden"]
         gone = [lock for lock, reason in doubts if reason not in ("new", "hidden")]
-        # A query can lack some rows although it has found others.
-        new += [part.lock for part in self.parts if self.missing_ok]
+        if self.missing_ok:  # a query can lack some rows although it has found others
+            new += [part.lock for part in self.parts]
         # If the store still has the lease, no newer holder has deleted or changed the rows.
         if lock := self._ended(gone):
             raise _changed(lock)

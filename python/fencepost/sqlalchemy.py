@@ -290,7 +290,7 @@ def _unscoped(session: Any) -> Any:
 
 
 def _acquire(connection: sa.Connection, request: Request) -> None:
-    if request.goes_on and is_autocommit(connection):
+    if request.is_pending and is_autocommit(connection):
         raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
     driver = connection.connection.driver_connection
     # A driver that prepares each text cannot take several statements in one.

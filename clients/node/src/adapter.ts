@@ -10,7 +10,8 @@ export type SendStatement = (text: string) => Promise<readonly unknown[]>;
 export interface DatabaseAdapter<Tx> {
   /**
    * Begins a new PostgreSQL transaction, and calls `body` with it and with a function that sends statements in it. It
-   * commits if `body` returns, and otherwise rolls back. If the commit fails, it throws the driver's error.
+   * commits if `body` returns, and otherwise rolls back. If the commit fails, it throws the driver's error. An error
+   * of the server, or its `cause`, must have PostgreSQL's `severity`, and the SQLSTATE in `code`.
    *
    * Call `admit` with the text of each statement that comes through `tx`, but not through `send`. It throws if the work
    * has ended or tries to end the transaction, and the statement must not be sent then.
@@ -27,8 +28,8 @@ export interface Adapter extends DatabaseAdapter<unknown> {
   runScript?: RunTransaction | undefined;
   /** The driver's own limit for a statement, unless the library hides it. */
   timeoutMs?: number | undefined;
-  /** Whether the library writes a `Date` in UTC, and not in local time as `pg` does. */
-  writesUtc?: boolean | undefined;
+  /** The zone in which the library writes a `Date`. Without one, it uses local time, as `pg` does. */
+  timeZone?: string | undefined;
   /** Whether callers are queueing for the pool's connections. */
   isExhausted?: (() => boolean) | undefined;
 }
@@ -78,9 +79,9 @@ export function outsideTransaction(): FencepostError {
   );
 }
 
-export function cachesAllQueries(cure: string): FencepostError {
+export function cachesAllQueries(fix: string): FencepostError {
   return failure(
     "invalid",
-    `this transaction answers all reads from a cache, which would hide the writes of the lock's last holder, so no lock was taken; ${cure}, or use fenced`,
+    `this transaction answers all reads from a cache, which would hide the writes of the lock's last holder, so no lock was taken; ${fix}, or use fenced`,
   );
 }

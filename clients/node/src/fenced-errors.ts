@@ -1,4 +1,5 @@
-// Turns the failure of a fenced transaction into the error for its caller.
+// Turns the failure of a fenced transaction into the error for its caller. docs/reference/fenced-transactions.md lists the
+// SQLSTATEs that begin with FP.
 
 import {
   CommitUnknownError,
@@ -35,14 +36,9 @@ export async function explainAdvance(error: unknown, table: string, confirm: () 
       advice,
     );
   }
-  if (
-    code !== "FP002" ||
-    !(await confirm().then(
-      () => true,
-      () => false,
-    ))
-  )
-    return error;
+  if (code !== "FP002") return error;
+  const [confirmation] = await Promise.allSettled([confirm()]);
+  if (confirmation.status === "rejected") return error;
   return failure(
     "foreign-fence",
     `${message}; the lease is still valid, so that fence comes from another store, such as an earlier ` +
@@ -81,7 +77,9 @@ export function explain(error: unknown, loss: unknown): unknown {
   const { code, message, hint } = findServerError(error, "FP010", "FP011", "FP014", "FP016") ?? {};
   if (code === "FP010") {
     const problem = "a table has rejected a write from outside the fenced transaction, which was rolled back";
-    const advice = "send all statements of the work through its first argument, and not through the pool or db";
+    const advice =
+      "send all statements of the work through its first argument, and not through the pool or db; in Sequelize, " +
+      "pass { transaction } to each query";
     return failure("invalid", `${problem}; ${advice}`, error);
   }
   if (code === "FP011") {

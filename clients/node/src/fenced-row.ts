@@ -33,7 +33,7 @@ export interface NamedRow {
   missing_ok: boolean;
 }
 
-export function namedRow(row: LeasedRow, onlyLock: string | undefined, writesUtc = false): NamedRow {
+export function namedRow(row: LeasedRow, onlyLock: string | undefined, timeZone?: string): NamedRow {
   const known: (keyof FencedRow)[] = ["lock", "table", "key", "column", "missingOk"];
   const {
     lock = onlyLock,
@@ -49,27 +49,34 @@ export function namedRow(row: LeasedRow, onlyLock: string | undefined, writesUtc
     throw failure("invalid", `each row needs a lock, a table and a key without null or undefined, as in ${example}`);
   }
   if (typeof missingOk !== "boolean") throw failure("invalid", "missingOk must be true or false");
-  const texts = parts.map(([name, value]) => [name, toText(value, table, writesUtc)]);
+  const texts = parts.map(([name, value]) => [name, toText(value, table, timeZone)]);
   return { lock, table, key: Object.fromEntries(texts), column, missing_ok: missingOk };
 }
 
-function toText(value: unknown, table: string, writesUtc: boolean): string {
+function toText(value: unknown, table: string, timeZone: string | undefined): string {
   if (typeof value === "number" && Math.abs(value) > Number.MAX_SAFE_INTEGER) {
     const problem = `the key of ${table} is too large for a number, so it may be rounded to that of another row`;
     throw failure("invalid", `${problem}; keep it as a string or a bigint, also in the lock's name`);
   }
   if (typeof value !== "object") return String(value).toWellFormed(); // as the drivers encode it
   if (types.isUint8Array(value)) return `\\x${Buffer.from(value).toString("hex")}`;
-  if (types.isDate(value) && !Number.isNaN(value.getTime())) return dateText(value, writesUtc);
+  if (types.isDate(value) && !Number.isNaN(value.getTime())) return dateText(value, timeZone);
   throw failure("invalid", `the key of ${table} has an object that is neither a valid Date nor bytes; pass a string`);
 }
 
 /** A column without a time zone ignores the offset, so the text must show the same clock time as the library's own. */
-function dateText(date: Date, writesUtc: boolean): string {
-  const offset = writesUtc ? 0 : -Math.trunc(date.getTimezoneOffset());
+function dateText(date: Date, timeZone: string | undefined): string {
+  const offset = timeZone ? offsetIn(timeZone, date) : -Math.trunc(date.getTimezoneOffset());
   const shifted = new Date(date.getTime() + offset * 60_000);
   const year = shifted.getUTCFullYear();
   const time = String(year > 0 ? year : 1 - year).padStart(4, "0") + shifted.toISOString().slice(-20, -1);
   const zone = new Date(Math.abs(offset) * 60_000).toISOString().slice(11, 16);
   return `${time}${offset < 0 ? "-" : "+"}${zone}${year > 0 ? "" : " BC"}`;
+}
+
+/** Returns the minutes by which the zone is ahead of UTC at that time. */
+function offsetIn(timeZone: string, date: Date): number {
+  const text = date.toLocaleString("en", { timeZone, timeZoneName: "longOffset" });
+  const [, sign = "+", hours = 0, minutes = 0] = /GMT([+-])(\d+):(\d+)/.exec(text) ?? [];
+  return Number(`${sign}1`) * (Number(hours) * 60 + Number(minutes));
 }

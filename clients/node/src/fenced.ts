@@ -88,7 +88,7 @@ export class FencedCall {
 
     const names = this.#lease?.held.names;
     const onlyLock = names?.length === 1 ? names[0] : undefined;
-    const [row, ...others] = [rows].flat().map((row) => namedRow(row, onlyLock, this.#adapter.writesUtc));
+    const [row, ...others] = [rows].flat().map((row) => namedRow(row, onlyLock, this.#adapter.timeZone));
     if (!row) throw failure("invalid", "fenced got no rows; name each row that a lock protects");
     this.#rows = [row, ...others];
   }

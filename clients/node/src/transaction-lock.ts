@@ -6,7 +6,7 @@ import { firstRow, outsideTransaction, type SendStatement } from "./adapter.js";
 import { BusyError, failure, invalidName } from "./errors.js";
 import { lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { settingsOf, toSpan } from "./options.js";
-import { LOCK_ANSWER, LOCK_ARGUMENTS, LOCK_TRY, LOCK_WAIT } from "./sql.js";
+import { IS_OUTSIDE, LOCK_ANSWER, LOCK_ARGUMENTS, LOCK_TRY, LOCK_WAIT } from "./sql.js";
 import { Stopwatch } from "./stopwatch.js";
 import { Turns } from "./turns.js";
 import { refuseWork } from "./work.js";
@@ -88,9 +88,11 @@ export async function transactionLock(
   const sliceMs = timeoutMs === undefined ? SHORT_WAIT_MS : Math.floor(timeoutMs / 2);
   const longestMs = Math.min(sliceMs, signal ? CANCELLABLE_WAIT_MS : LONGEST_WAIT_MS);
   signal?.throwIfAborted();
-  // Outside a transaction, this statement would report a lock that has already ended.
-  const [first, id] = await ask(send, LOCK_TRY.replace("$1", isOpen && keys.length === 1 ? `'${keys[0]}'` : "NULL"));
-  if (first === "taken") return;
+  // Outside a transaction, this statement would report a lock that has already ended. A library's `tx` can outlive its
+  // transaction, so the server must agree that one is open. If it has a doubt, the rounds below settle that.
+  const attempt = LOCK_TRY.replace("$1", isOpen && keys.length === 1 ? `'${keys[0]}'` : "NULL");
+  const [first, id, mayBeOutside] = await ask(send, `${attempt}, (${IS_OUTSIDE}) AS may_be_outside`);
+  if (first === "taken" && mayBeOutside === false) return;
 
   for (let round = 0; ; round++) {
     const [answer] = await TURNS.take(id, async (earlier) => {
@@ -107,6 +109,7 @@ export async function transactionLock(
     });
     if (answer === "taken") return;
     signal?.throwIfAborted();
+    // After the answer 'later', the call may have its locks without knowing it, so it must not give up.
     const lock = locks.get(answer);
     if (lock !== undefined && began.elapsedMs >= waitMs) {
       throw new BusyError("busy", `another transaction holds ${lock}, so this call has taken no lock`, { lock });
@@ -114,14 +117,14 @@ export async function transactionLock(
   }
 }
 
-/** Returns the server's answer, unless that is a refusal, and the transaction's id if the statement has one. */
-async function ask(send: SendStatement, statement: string): Promise<[answer: string, id: unknown]> {
-  const [answer, id] = firstRow(await send(statement));
+/** Returns the server's answer, unless that is a refusal, and the statement's other columns. */
+async function ask(send: SendStatement, statement: string): Promise<[answer: string, ...others: unknown[]]> {
+  const [answer, ...others] = firstRow(await send(statement));
   if (typeof answer !== "string") throw failure("invalid", "the function that sends statements must return their rows");
   if (answer === "outside") throw outsideTransaction();
   const refusal = REFUSALS.get(answer);
   if (refusal) throw failure("invalid", refusal);
-  return [answer, id];
+  return [answer, ...others];
 }
 
 /** The names by their keys, in the order in which all clients take them. */

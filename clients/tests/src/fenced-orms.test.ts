@@ -16,7 +16,7 @@ import { Kysely, PGliteDialect, PostgresDialect } from "kysely";
 import type pg from "pg";
 import postgres from "postgres";
 import { DataTypes, Sequelize } from "sequelize";
-import { DataSource, EntitySchema } from "typeorm";
+import { DataSource, type EntityManager, EntitySchema } from "typeorm";
 import { PrismaClient } from "../drivers/generated/prisma/client.js";
 import { orders } from "../drivers/manual-fenced.js";
 import { writeAsTenant } from "../drivers/manual-options.js";
@@ -101,6 +101,43 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       /add \.execute/,
     );
     await source.destroy();
+  });
+
+  it("node: fenced reports no commit that TypeORM's nesting or a subscriber has prevented", async (test) => {
+    const { locks, pool, url, total } = await openShop(test);
+    const source = await new DataSource({ type: "postgres", url, poolSize: 1 }).initialize();
+    const aborted = { code: "aborted", message: /nothing was committed/ };
+    const leaveNestedOpen = locks.fenced(source, ORDER, async (tx) => {
+      await tx.queryRunner?.startTransaction();
+      await tx.query(ADD_ONE);
+    });
+    await assert.rejects(leaveNestedOpen, aborted);
+    assert.equal((await pool.query("SELECT FROM pg_stat_activity WHERE state LIKE 'idle in%'")).rowCount, 0);
+
+    for (const fail of [
+      (tx: EntityManager) => tx.query("SELECT 1 / 0").catch(() => {}),
+      () => Promise.reject(new Error("out of paper")),
+    ]) {
+      const call = locks.fenced(source, ORDER, async (tx) => {
+        source.subscribers.push({ beforeTransactionCommit: ({ manager }) => fail(manager) });
+        await tx.query(ADD_ONE);
+      });
+      await assert.rejects(call, aborted);
+      source.subscribers.pop();
+    }
+    assert.equal(await total(), 0);
+    await source.destroy();
+  });
+
+  it("node: transactionLock refuses a transaction of Kysely or postgres.js that has ended", async (test) => {
+    const { pool, url } = await openShop(test);
+    const kysely = new Kysely({ dialect: new PostgresDialect({ pool }) });
+    const sql = postgres(url, { max: 1, idle_timeout: 1 });
+    const endedOnes = [
+      await kysely.transaction().execute(async (tx) => tx),
+      (await sql.begin(async (tx) => ({ tx }))).tx,
+    ];
+    for (const ended of endedOnes) await assert.rejects(transactionLock(ended, "a"), /transaction/i);
   });
 
   it("node: the hooks and savepoints of Sequelize, Knex, Prisma and postgres.js work inside fenced", async (test) => {
@@ -273,6 +310,13 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       await fenceTable(url, `${table}_time`);
       await locks.fenced(db, { lock: table, table: `${table}_time`, key }, () => {});
     }
+    const sequelize = new Sequelize(withUserFirst(url), { logging: false, timezone: "+02:00" });
+    const Slot = sequelize.define("slot", { at: { type: DataTypes.DATE, primaryKey: true } }, { timestamps: false });
+    await pool.query("CREATE TABLE slots (at timestamp PRIMARY KEY)");
+    await Slot.create({ at: key.at });
+    await fenceTable(url, "slots");
+    await locks.fenced(sequelize, { lock: "slots", table: "slots", key: { at: key.at } }, () => {});
+    await sequelize.close();
     await assert.rejects(locks.fenced(pool, { ...ORDER, key: { id: [1] as never } }, noWork), /pass a string/);
 
     await pool.query(`SELECT fencepost_bypass_fence(); INSERT INTO orders VALUES (1001, 0); CREATE ROLE clerk LOGIN;

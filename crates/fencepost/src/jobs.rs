@@ -359,6 +359,12 @@ impl Job {
         Schedule::lenient(self.schedule.as_ref()?, self.time_zone.as_ref()?).ok()
     }
 
+    /// For the CLI and the service: whether the store has neither a schedule nor a run, as after a typo in the name.
+    #[doc(hidden)]
+    pub fn is_unknown(&self) -> bool {
+        self.schedule.is_none() && self.runs.is_empty()
+    }
+
     /// For the service: who has ended the last pause early, and when, in milliseconds since 1970.
     #[doc(hidden)]
     pub fn resumed(&self) -> Option<(&str, u64)> {

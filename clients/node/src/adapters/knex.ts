@@ -31,7 +31,7 @@ export const knex: Library = {
       async runTransaction(body, admit) {
         const client = await db.client.acquireConnection();
         adapter.timeoutMs = timeoutOf(client);
-        // Knex's own BEGIN and COMMIT take the same way as the work's statements. After the COMMIT, it sends no more.
+        // Knex sends its own BEGIN and COMMIT through this connection too, so statements are checked only during the work.
         let isLent = false;
         try {
           const tx = await db.transaction({ connection: lendPg(client, admit, () => isLent) });

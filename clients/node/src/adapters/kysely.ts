@@ -67,7 +67,8 @@ function lend(tx: Kysely, admit: Admit): Kysely {
   const guarded = executor.withConnectionProvider({
     provideConnection: (use) => executor.provideConnection((connection) => use(new Proxy(connection, admitting))),
   });
-  // A transaction takes no other executor, except from its own when it makes a copy. Nobody else has `tx`.
+  // Kysely has no way to set a transaction's executor, but `withPlugin` builds its copy from what this method returns.
+  // Patching it is safe, because only we hold `tx`.
   executor.withPlugin = () => guarded;
   return tx.withPlugin({});
 }

@@ -162,13 +162,14 @@ async function withClient(
     try {
       await use(client, send);
       if (breakage) throw breakage;
-      if (Object(await client.query("COMMIT")).command === "ROLLBACK") {
-        throw failure("aborted", "a statement on this client has failed after the work, so nothing was committed");
-      }
+      await commitOn(client);
       isClean = true;
     } catch (error) {
       // After `query_timeout`, a statement may still be running.
-      isClean = await send("ROLLBACK").then(Boolean, () => false);
+      isClean = await send("ROLLBACK").then(
+        () => true,
+        () => false,
+      );
       throw error;
     }
   } finally {
@@ -176,6 +177,13 @@ async function withClient(
     client.off("error", note);
     release?.(!isClean);
   }
+}
+
+/** The server answers the COMMIT of a failed transaction with a rollback, and reports no error. */
+export async function commitOn(client: PgConnection): Promise<unknown> {
+  const result = await client.query("COMMIT");
+  if (Object(result).command !== "ROLLBACK") return result;
+  throw failure("aborted", "a statement on this client has failed after the work, so nothing was committed");
 }
 
 export async function sendTo(client: PgConnection, text: string): Promise<unknown[]> {

@@ -23,7 +23,7 @@ export const postgresJs: Library = {
     if (db.savepoint) throw insideTransaction();
     if (!db.options) return undefined; // a reserved connection
     return {
-      writesUtc: true,
+      timeZone: "UTC",
       timeoutMs: timeoutOf(db),
       runTransaction: (body, admit) => db.begin((tx) => body(lend(tx, admit), (text) => tx.unsafe(text).values())),
     };

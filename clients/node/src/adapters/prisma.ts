@@ -15,7 +15,7 @@ interface Operation {
   query(args: unknown): Promise<unknown>;
 }
 
-/** Prisma's limits of 5 s and 2 s would end the work and its waits, which `maxHoldMs` and `waitMs` limit instead. */
+/** Prisma's limits of 5 s and 2 s would end work and waits that succeed with every other library. */
 const NO_LIMITS = { timeout: 2 ** 31 - 1, maxWait: 2 ** 31 - 1 };
 
 export const prisma: Library = {
@@ -23,7 +23,7 @@ export const prisma: Library = {
     if (!isPrisma(db)) return undefined;
     if (!db.$connect) throw insideTransaction();
     return {
-      writesUtc: true,
+      timeZone: "UTC",
       runTransaction(body, admit) {
         let ownText: string | undefined;
         // One call can take several statements, so one that the work has not awaited could go on after the check.

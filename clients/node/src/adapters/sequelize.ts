@@ -12,6 +12,7 @@ import { messageOf, warn } from "../errors.js";
 import { isClient, lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
 
 interface Sequelize {
+  readonly options: { timezone?: string };
   readonly connectionManager: { pool?: { waiting?: number } };
   getDialect(): string;
   transaction(body: (transaction: Transaction) => Promise<void>): Promise<void>;
@@ -31,7 +32,7 @@ export const sequelize: Library = {
     if (isTransaction(db)) throw insideTransaction();
     if (!isSequelize(db)) return undefined;
     const adapter: Adapter = {
-      writesUtc: true,
+      timeZone: db.options.timezone,
       isExhausted: () => Boolean(db.connectionManager.pool?.waiting),
       runTransaction: (body, admit) =>
         db.transaction(async (transaction) => {

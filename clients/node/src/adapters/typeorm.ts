@@ -9,8 +9,8 @@ import {
   outsideTransaction,
   withMembers,
 } from "../adapter.js";
-import { messageOf, warn } from "../errors.js";
-import { lendPg, type PgClient, pgLockTarget, refuseRelease, sendTo, timeoutOf } from "./pg.js";
+import { failure, messageOf, warn } from "../errors.js";
+import { commitOn, lendPg, type PgClient, pgLockTarget, refuseRelease, sendTo, timeoutOf } from "./pg.js";
 
 interface DataSource {
   readonly options: { type: string; cache?: boolean | { alwaysEnabled?: boolean } };
@@ -57,16 +57,12 @@ export const typeorm: Library = {
         Object.assign(members, { manager });
         uncached.createEntityManager(runner); // for subscribers, which may send statements at the commit too
 
-        let isChecked = false;
         try {
           await runner.startTransaction();
           await body(manager, (text) => sendTo(client, text));
-          isChecked = true;
-          await runner.commitTransaction();
+          await commit(runner, client);
         } catch (error) {
-          const isCommitted = isChecked && !runner.isTransactionActive;
-          if (isCommitted) return warn(`a subscriber has failed after the commit of fenced: ${messageOf(error)}`);
-          await runner.rollbackTransaction().catch(() => void client.on("error", () => {}).end());
+          await rollBack(runner).catch(() => void client.on("error", () => {}).end());
           throw error;
         } finally {
           await runner.release();
@@ -86,6 +82,35 @@ export const typeorm: Library = {
     return runner.connect().then((client) => pgLockTarget(client, () => runner.isReleased));
   },
 };
+
+/** Subscribers run before and after the COMMIT, and can fail too, so only that statement tells the outcome. */
+async function commit(runner: QueryRunner, client: PgClient): Promise<void> {
+  let outcome: Promise<unknown> | undefined;
+  const query = (text: string, values?: unknown[]) => {
+    if (text !== "COMMIT") return client.query(text, values);
+    outcome = commitOn(client);
+    return outcome;
+  };
+  runner.connect = async () => withMembers(client, { query });
+  const [ended] = await Promise.allSettled([runner.commitTransaction()]);
+
+  if (outcome) {
+    await outcome;
+    if (ended.status === "rejected")
+      warn(`a subscriber has failed after the commit of fenced: ${messageOf(ended.reason)}`);
+  } else if (ended.status === "rejected") {
+    const problem = `a subscriber has failed before the commit (${messageOf(ended.reason)})`;
+    throw failure("aborted", `${problem}, so nothing was committed`, ended.reason);
+  } else {
+    const advice = "end each transaction that it starts, as tx.transaction() does";
+    throw failure("aborted", `the work has left a nested transaction open, so nothing was committed; ${advice}`);
+  }
+}
+
+/** Each call ends only one of the nested transactions. */
+async function rollBack(runner: QueryRunner): Promise<void> {
+  while (runner.isTransactionActive) await runner.rollbackTransaction();
+}
 
 function partsOf(given: unknown): { source?: DataSource; runner?: QueryRunner | undefined } {
   if (hasMethods<QueryRunner>(given, "startTransaction", "commitTransaction")) return partsOf(given.manager);

@@ -61,8 +61,7 @@ pub(crate) fn resume(global: &Global, name: &LockName) -> Ending {
             let skipped = skipped_ticks(&jobs, name, None).await;
             return Ok(Ending::done().saying(format!("{name} will run again from its next tick")).adding_any(skipped));
         }
-        let job = jobs.get(name.as_str()).await?;
-        if job.schedule.is_none() && job.runs.is_empty() {
+        if jobs.get(name.as_str()).await?.is_unknown() {
             let message =
                 format!("the store has no scheduled job named {name:?}; check the name with `fencepost jobs`");
             return Err(Ending::usage(message).adding_any(store_hint));

@@ -13,16 +13,16 @@ pub(super) fn last_lines(text: &str) -> Option<String> {
     let plain = |line: &str| without_colours(&line.replace(|c: char| c.is_control() && c != '\t', "\u{fffd}"));
     let lines: Vec<_> = text.split(['\n', '\r']).map(plain).filter(|line| !line.trim().is_empty()).collect();
 
-    let head = lines.iter().rposition(|line| !line.starts_with([' ', '\t']));
-    if let Some(block @ [head, trace @ ..]) = head.map(|head| &lines[head..])
+    let error_index = lines.iter().rposition(|line| !line.starts_with([' ', '\t']));
+    if let Some(block @ [error, trace @ ..]) = error_index.map(|index| &lines[index..])
         && !trace.is_empty()
         && (block.len() > MAX_LINES || block.join("\n").len() > MAX_BYTES)
     {
-        let head = format!("{}\n{GAP}\n", &head[..head.floor_char_boundary(MAX_HEAD_BYTES)]);
-        let end = end_of(trace, MAX_LINES - 2, MAX_BYTES - head.len());
+        let prefix = format!("{}\n{GAP}\n", &error[..error.floor_char_boundary(MAX_HEAD_BYTES)]);
+        let end = end_of(trace, MAX_LINES - 2, MAX_BYTES - prefix.len());
         // The cut can be within a line, whose rest would pass for the error.
         let whole_lines = end.split('\n').skip_while(|line| !line.starts_with([' ', '\t']));
-        return Some((head + &Vec::from_iter(whole_lines).join("\n")).trim_end().to_owned());
+        return Some((prefix + &Vec::from_iter(whole_lines).join("\n")).trim_end().to_owned());
     }
     Some(end_of(&lines, MAX_LINES, MAX_BYTES)).filter(|end| !end.is_empty())
 }

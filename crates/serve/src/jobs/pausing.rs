@@ -19,7 +19,7 @@ use crate::{
 /// For how long a job is paused, and why.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Pausing {
+pub(crate) struct PauseRequest {
     /// How long to pause the job: 10 ms to 365 days. It resumes by itself afterwards.
     #[schema(value_type = Span, required)]
     duration: Option<Span>,
@@ -30,11 +30,11 @@ pub(crate) struct Pausing {
 /// The body of `resume`, which has no fields.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Resuming {}
+pub(crate) struct ResumeRequest {}
 
 /// The outcome of `resume`.
 #[derive(Debug, Serialize, ToSchema)]
-pub(crate) struct Resumed {
+pub(crate) struct ResumeResponse {
     /// Whether the job was paused.
     resumed: bool,
 }
@@ -43,14 +43,14 @@ pub(crate) struct Resumed {
 ///
 /// The hosts skip its ticks, and it raises no alarm. A run that is in progress finishes, but is not retried. The request
 /// replaces any earlier pause, and fails unless the store knows the job's schedule.
-#[utoipa::path(post, path = "/v1/jobs/{name}/pause", tag = "watch", request_body = Pausing, params(Named),
+#[utoipa::path(post, path = "/v1/jobs/{name}/pause", tag = "watch", request_body = PauseRequest, params(Named),
     responses((status = 200, description = "The job is paused", body = Pause), Problem))]
 pub(crate) async fn pause_job(
     State(app): State<Arc<App>>,
     Name(name): Name,
     peer: Peer,
     access: Access,
-    Body(Pausing { duration, reason }): Body<Pausing>,
+    Body(PauseRequest { duration, reason }): Body<PauseRequest>,
 ) -> Result<Json<Pause>, Problem> {
     // Serde's error for a missing `Span` would not name the field.
     let duration =
@@ -65,20 +65,22 @@ pub(crate) async fn pause_job(
 
 /// End the pause of a job
 ///
-/// The job continues with its next tick.
+/// The job continues with its next tick. The request fails if the store doesn't know the job.
 #[utoipa::path(post, path = "/v1/jobs/{name}/resume", tag = "watch", params(Named),
-    responses((status = 200, description = "The job is not paused any more", body = Resumed), Problem))]
+    responses((status = 200, description = "The job is not paused any more", body = ResumeResponse), Problem))]
 pub(crate) async fn resume_job(
     State(app): State<Arc<App>>,
     Name(name): Name,
     peer: Peer,
     access: Access,
-    Body(Resuming {}): Body<Resuming>,
-) -> Result<Json<Resumed>, Problem> {
+    Body(ResumeRequest {}): Body<ResumeRequest>,
+) -> Result<Json<ResumeResponse>, Problem> {
     let by = peer.described(&access);
     let resumed = app.locks.jobs().resume_as(&by, name.as_str()).await?;
     if resumed {
         tracing::warn!(target: "fencepost", job = &*name.masked(), by, "a client resumed a job");
+    } else if app.locks.jobs().get(name.as_str()).await?.is_unknown() {
+        return Err(Problem::field("name", "the store has no scheduled job of this name; check it with GET /v1/jobs"));
     }
-    Ok(Json(Resumed { resumed }))
+    Ok(Json(ResumeResponse { resumed }))
 }

@@ -33,7 +33,9 @@ class PauseQuestion extends JobQuestion {
   }
 
   async carryOut() {
-    const pause = await this.post("jobs", "pause", { duration: $("duration").value.replace(/\s/g, ""), reason: typedReason() });
+    // A space between two digits is a typo, which the service has to refuse: "1 30m" must not become 130 minutes.
+    const duration = $("duration").value.replace(/(?<![\d\s])\s+|\s+(?![\d\s])/g, "");
+    const pause = await this.post("jobs", "pause", { duration, reason: typedReason() });
     this.enter("done", `The job is paused until ${shortMoment(pause.until_unix_ms)}.`);
   }
 }

@@ -79,6 +79,7 @@ fn a_pause_that_cannot_work_is_refused_with_the_reason() {
         ("ci/a/pause", r#"{"duration": "1h", "reason": "a\nb"}"#, "reason: "),
         ("ci/typo/pause", PAUSE, "no scheduled job named"),
         ("ci/a/resume", PAUSE, "unknown field"),
+        ("ci/typo/resume", "", "no scheduled job"),
     ] {
         let answer = world.ask("POST", &format!("/v1/jobs/{path}"), &TOKEN, body);
         assert!(answer.status == 400 && answer.body.contains(message), "{}", answer.body);

@@ -39,7 +39,8 @@ BEGIN
     IF NOT FOUND THEN
         RAISE EXCEPTION 'the table % does not exist', entry ->> 'table'
             USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid',
-            HINT = 'name the table as the database spells it, and not as your ORM does';
+            HINT = 'name the table as the database spells it, and not as your ORM does; if it needs a search_path, '
+                'set that in the setup of the call';
     END IF;
 
     IF is_view THEN

@@ -18,8 +18,9 @@ from fencepost.errors import CommitUnknown, Error
 _POSTGRES_DISCONNECTS = ("08", "53", "57P", "58", "XX")
 # A shutdown, a kill (two numbers), a server that has gone, and a connection that is lost (two numbers).
 _MYSQL_DISCONNECTS = (1053, 1317, 1927, 2006, 2013, 2055)
-# What DB-API drivers raise for a broken connection. Each has classes of its own with these names.
-_DRIVER_ERRORS = ("DatabaseError", "InterfaceError", "OperationalError")
+# What DB-API drivers raise for a broken connection. Each has classes of its own with these names. psycopg raises
+# `InternalError` if the server ends the session directly after its reply to the commit.
+_DRIVER_ERRORS = ("DatabaseError", "InterfaceError", "InternalError", "OperationalError")
 
 
 @contextlib.contextmanager

@@ -31,6 +31,8 @@ ADD = "UPDATE orders SET total = total + 1"
 SHARES = {"before": 0, "half": 0.5, "after": 1}
 """How much of a packet passes before the cut."""
 MAX_PACKETS = 100
+COMMITTED = b"C\0\0\0\x0bCOMMIT\0"
+TERMINATED = b"E\0\0\0\x1fSFATAL\0C57P01\0Mterminated\0\0"
 
 
 class Relay:
@@ -41,6 +43,7 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self.url = url.replace(f":{self._server.port}/", f":{self._listener.getsockname()[1]}/")
         self.requests = 0
+        self.ends_session_at_commit = False
         self.cut_at(None)
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -66,6 +69,9 @@ class Relay:
                 self.requests += sender is client and last is server
                 last = sender
                 receiver = server if sender is client else client
+                if self.ends_session_at_commit and packet.startswith(COMMITTED):
+                    client.sendall(COMMITTED + TERMINATED)
+                    return
                 if next(self._countdown) == 0:
                     self.has_cut = True
                     receiver.sendall(packet[: int(len(packet) * self._share)])
@@ -181,3 +187,13 @@ def test_psycopg_needs_three_requests_for_any_number_of_rows(
             with sql.fenced(connection, fencepost_store.locks.lock("a"), *rows):
                 pass
             assert (relay.requests - before, connection.autocommit) == (3, autocommit)
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_a_session_that_ends_just_after_the_commit_is_no_plain_failure(
+    shop: Shop, fencepost_store: MemoryStore
+) -> None:
+    with contextlib.closing(Relay(shop.url)) as relay, adder(Shop(relay.url), "psycopg", fencepost_store.locks) as add:
+        relay.ends_session_at_commit = True
+        with pytest.raises(fencepost.CommitUnknown):
+            add()

@@ -29,7 +29,8 @@ export class Loan {
       if (!(Array.isArray(result) ? result : [result]).some(isUnexecuted)) return result;
       throw failure(
         "invalid",
-        "the work has returned a query instead of running it, so nothing was committed; add .execute(), and await it",
+        "the work has returned a query instead of running it, so nothing was committed; await each query, and " +
+          "add .execute() if your library needs that",
       );
     } catch (error) {
       const { cause, original, driverError } = Object(error); // where the libraries put it
@@ -65,8 +66,15 @@ export function workHasEnded(): FencepostError {
   return failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
 }
 
-/** The builders of Kysely and TypeORM don't run when they are awaited, and a query of postgres.js doesn't in an array. */
+/** The builders of Kysely and TypeORM don't run when they are awaited, and no library's lazy query does in an array. */
 function isUnexecuted(value: unknown): boolean {
-  if (!hasMethods<{ execute(): unknown }>(value, "execute")) return false;
-  return "toOperationNode" in value || "getQueryAndParameters" in value || Object(value).executed === false;
+  if (hasMethods<PromiseLike<unknown>>(value, "then")) {
+    return (
+      "toSQL" in value || Object(value)[Symbol.toStringTag] === "PrismaPromise" || Object(value).executed === false
+    );
+  }
+  return (
+    hasMethods<{ execute(): unknown }>(value, "execute") &&
+    ("toOperationNode" in value || "getQueryAndParameters" in value)
+  );
 }

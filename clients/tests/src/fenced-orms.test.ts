@@ -172,6 +172,11 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       await tx.order.update({ where: { id: 1 }, data: { total: { increment: 1 } } });
       await assert.rejects(tx.$transaction((inner) => inner.$executeRaw`SELECT 1 / 0`));
     });
+    const asLists = [
+      () => locks.fenced(db, ORDER, (tx) => [tx("orders").increment("total")]),
+      () => locks.fenced(prisma, ORDER, (tx) => [tx.order.deleteMany()]),
+    ];
+    for (const call of asLists) await assert.rejects(call, /instead of running it/);
     const unnamed = locks.fenced(prisma, { ...ORDER, lock: "orders/2", key: { id: 2 } }, (tx) =>
       tx.order.update({ where: { id: 1 }, data: { total: 0 } }),
     );

@@ -99,7 +99,7 @@ async function commit(runner: QueryRunner, client: PgClient): Promise<void> {
     if (ended.status === "rejected")
       warn(`a subscriber has failed after the commit of fenced: ${messageOf(ended.reason)}`);
   } else if (ended.status === "rejected") {
-    const problem = `a subscriber has failed before the commit (${messageOf(ended.reason)})`;
+    const problem = `a subscriber or the connection has failed before the commit (${messageOf(ended.reason)})`;
     throw failure("aborted", `${problem}, so nothing was committed`, ended.reason);
   } else {
     const advice = "end each transaction that it starts, as tx.transaction() does";

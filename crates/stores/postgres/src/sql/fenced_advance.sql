@@ -38,17 +38,19 @@ BEGIN
     -- The user's triggers can skip our updates by this setting. Writes of other triggers have another depth.
     unused := set_config('fencepost.advancing', pg_trigger_depth()::text, true);
 
-    -- All holders use one order, so that they don't deadlock.
+    -- All holders use one order, so that they don't deadlock. An entry with only a lock and a fence names no row.
     FOR entry IN
-        SELECT '{"column": "fence"}' || value FROM jsonb_array_elements(call -> 'rows') WHERE value ? 'table'
+        SELECT '{"column": "fence"}' || value FROM jsonb_array_elements(call -> 'rows') WHERE value - 'lock' - 'fence' <> '{}'
         ORDER BY value ->> 'lock' COLLATE "C", value ->> 'table' COLLATE "C", value ->> 'key' COLLATE "C"
     LOOP
         began := clock_timestamp();
         expected := coalesce(entry ->> 'expect', 'one');
         missing_ok := coalesce((entry ->> 'missing_ok')::boolean, false);
-        IF (jsonb_typeof(entry -> 'key') = 'object' AND entry -> 'key' <> '{}' AND expected IN ('one', 'any', 'each')) IS NOT TRUE THEN
-            RAISE EXCEPTION 'a row of % has no key, or an unknown `expect`', entry ->> 'table'
-                USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid', HINT = 'name it as in "key": {"id": 1001}';
+        IF (entry ->> 'table' <> '' AND entry ->> 'column' <> '' AND jsonb_typeof(entry -> 'key') = 'object' AND entry -> 'key' <> '{}'
+            AND expected IN ('one', 'any', 'each')) IS NOT TRUE
+        THEN
+            RAISE EXCEPTION 'a row under % has no table, fence column or key, or an unknown `expect`', entry ->> 'lock'
+                USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid', HINT = 'name it as in "table": "orders", "key": {"id": 1001}';
         END IF;
 
         IF jsonb_build_array(entry -> 'table', entry -> 'schema') IS DISTINCT FROM shaped_for THEN

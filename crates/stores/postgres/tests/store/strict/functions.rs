@@ -194,6 +194,15 @@ async fn a_view_is_locked_and_does_not_take_the_fence_of_another_lease_for_its_o
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_row_with_a_misspelt_field_is_refused_and_not_left_out() {
+    let (_server, client) = strict(ORDERS).await;
+    let rows = r#"[{"lock": "a", "fence": 7, "table": "orders", "key": {"id": 1}},
+        {"lock": "a", "fence": 7, "Table": "orders", "Key": {"id": 2}}]"#;
+    assert_eq!(run(&client, "fencepost_advance_rows", rows).await.unwrap_err(), "FP015");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_key_can_have_a_composite_type() {
     let (_server, client) =
         strict("CREATE TYPE pair AS (a int, b text); CREATE TABLE orders (id pair PRIMARY KEY); INSERT INTO orders VALUES ('(1,x)')").await;

@@ -43,7 +43,9 @@ def outage(page):
     page.value("scrollTo(0, 300)")
     stall(12)
     yield from page.shows(" s old, so later runs and failures are missing")
-    if page.value(STATE) == "Live" or page.value("/ s ago|next tick in/.test(document.getElementById('jobs').innerText)"):
+    if page.value(STATE) == "Live" or page.value(
+        "/ s ago|next tick in/.test(document.getElementById('jobs').innerText)"
+    ):
         yield f"an old list of jobs looks live: {page.value('document.body.innerText')[:600]}"
     if not page.value(f"scrollY > 0 && {IN_SIGHT}(document.getElementById('age').getBoundingClientRect())"):
         yield "the age has scrolled out of sight"

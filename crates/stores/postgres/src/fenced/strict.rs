@@ -132,6 +132,7 @@ impl StrictTable {
                 check = include_str!("../sql/fenced_check.sql"),
                 describe = include_str!("../sql/fenced_describe.sql"),
                 judge = include_str!("../sql/fenced_judge.sql"),
+                own = include_str!("../sql/fenced_own.sql"),
                 rows = include_str!("../sql/fenced_rows.sql"),
             ),
             owners = include_str!("../sql/strict_owners.sql"),

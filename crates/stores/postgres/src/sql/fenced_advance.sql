@@ -5,13 +5,15 @@
 -- $2  the caller's search_path
 --
 -- It returns the call with the array `advanced`, which tells fenced_check.sql what it has to find. Each entry has the
--- fields of a named row, those of fenced_describe.sql, the `count` of its rows, and their xmin in `writers`.
+-- fields of a named row, those of fenced_describe.sql, the `count` of its rows, and their xmin in `writers`. After
+-- the shortcut, it also has the key's column and value in `shortcut`.
 DECLARE
     callers_path ALIAS FOR $2;
     call        jsonb := $1;
     usual_wait  text := current_setting('lock_timeout');
     wait_ms     int := call ->> 'wait_ms';
     began       timestamptz;
+    entries     jsonb[];
     entry       jsonb;
     expected    text;
     missing_ok  boolean;
@@ -22,6 +24,13 @@ DECLARE
     columns     text[];
     seen        record;
     is_complete boolean;
+    key_name    text;
+    key_values  jsonb;
+    is_usual    boolean;
+    statement   text;
+    row_count   bigint;
+    row_fence   bigint;
+    row_writer  xid;
     advanced    jsonb[] := '{}';
     unused      text;   -- an assignment is several times faster than PERFORM
 BEGIN
@@ -39,10 +48,14 @@ BEGIN
     unused := set_config('fencepost.advancing', pg_trigger_depth()::text, true);
 
     -- All holders use one order, so that they don't deadlock. An entry with only a lock and a fence names no row.
-    FOR entry IN
-        SELECT '{"column": "fence"}' || value FROM jsonb_array_elements(call -> 'rows') WHERE value - 'lock' - 'fence' <> '{}'
-        ORDER BY value ->> 'lock' COLLATE "C", value ->> 'table' COLLATE "C", value ->> 'key' COLLATE "C"
-    LOOP
+    entries := ARRAY[call #> '{rows,0}'];
+    IF jsonb_array_length(call -> 'rows') <> 1 THEN
+        entries := ARRAY(SELECT value FROM jsonb_array_elements(call -> 'rows')
+            ORDER BY value ->> 'lock' COLLATE "C", value ->> 'table' COLLATE "C", value ->> 'key' COLLATE "C");
+    END IF;
+    FOREACH entry IN ARRAY entries LOOP
+        CONTINUE WHEN (entry - 'lock' - 'fence' = '{}') IS NOT FALSE;
+        entry := '{"column": "fence"}' || entry;
         began := clock_timestamp();
         expected := coalesce(entry ->> 'expect', 'one');
         missing_ok := coalesce((entry ->> 'missing_ok')::boolean, false);
@@ -60,6 +73,33 @@ BEGIN
         entry := entry || shape;
         IF shape -> 'may_be_strict' = 'false' THEN
             RAISE SQLSTATE 'FP014';
+        END IF;
+
+        unused := set_config('fencepost.fence',
+            format(E'%s:%s:advance\n%s\t%2$s', txid_current(), (entry ->> 'fence')::bigint, entry ->> 'lock'), true);
+
+        -- A shortcut for the usual case, one row of a plain table, named by one column. It halves the cost, and decides
+        -- nothing else: if it doesn't find just that row with our fence, the steps below repeat the update and say why.
+        key_name := jsonb_path_query_first(entry -> 'key', '$.keyvalue()') ->> 'key';
+        key_values := '[]' || (entry -> 'key' -> key_name);
+        is_usual := shape @> '{"shows_writer": true, "can_trust_returning": true}' AND (entry -> 'key') - key_name = '{}'
+            AND jsonb_array_length(key_values) = 1 AND key_values ->> 0 NOT LIKE '(%';
+        IF is_usual AND expected <> 'one' THEN
+            SELECT pg_get_indexdef(indexrelid, 1, false) = quote_ident(key_name) INTO is_usual
+            FROM pg_index WHERE indrelid = (shape ->> 'relation')::oid AND indisprimary AND indnkeyatts = 1;
+        END IF;
+        IF is_usual THEN
+            statement := format('UPDATE %s SET %2$I = %2$I WHERE %I IN (%L) RETURNING %2$I, xmin',
+                (shape ->> 'relation')::oid::regclass, entry ->> 'column', key_name, key_values ->> 0);
+            unused := set_config('search_path', callers_path, true);
+            EXECUTE statement INTO row_fence, row_writer;
+            GET DIAGNOSTICS row_count = ROW_COUNT;
+            unused := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+            IF row_count = 1 AND row_fence = (entry ->> 'fence')::bigint THEN
+                advanced := advanced || (entry || jsonb_build_object(
+                    'count', 1, 'writers', ARRAY[row_writer::text], 'shortcut', ARRAY[key_name, key_values ->> 0]));
+                CONTINUE;
+            END IF;
         END IF;
 
         -- Other rows can come to match a condition, or a key that is missing now, and would then hide the loss of a row
@@ -80,8 +120,6 @@ BEGIN
             key_columns := key_columns || row_key;
         END IF;
 
-        unused := set_config('fencepost.fence',
-            format(E'%s:%s:advance\n%s\t%2$s', txid_current(), (entry ->> 'fence')::bigint, entry ->> 'lock'), true);
         IF shape -> 'can_trust_returning' = 'false' THEN
             PERFORM FROM @schema@.fencepost_visit_rows(entry, 'touch', NULL, callers_path);
         END IF;
@@ -126,7 +164,7 @@ BEGIN
             GROUP BY others, last);
     END LOOP;
 
-    IF entry IS NULL THEN
+    IF began IS NULL THEN
         RAISE EXCEPTION 'the call names no row'
             USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid', HINT = 'give each row a lock, a fence, a table and a key';
     END IF;

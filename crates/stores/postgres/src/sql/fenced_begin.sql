@@ -10,24 +10,34 @@ DECLARE
     callers_path ALIAS FOR $2;
     call       jsonb := $1;
     on_commit  text;
-    leases     record;
+    named      jsonb;
+    lock_name  text;
+    fence      bigint;
+    is_valid   boolean;
+    leases     jsonb := '{}';
+    summary    text;   -- the fence of the only lease, or 'several'
+    lines      text;
     lease      record;
     usual_wait text;
-    guard      refcursor;
+    guard      refcursor := 'fencepost_check_commit';
     unused     text;
 BEGIN
     IF jsonb_typeof(call) = 'array' THEN
         call := jsonb_build_object('rows', call);
     END IF;
     on_commit := coalesce(call ->> 'on_commit', 'fail');
-    SELECT count(*), min(fence) AS fence, string_agg(E'\n' || lock || E'\t' || fence, '' ORDER BY place) AS lines,
-        bool_and((lock ~ '^[^\t\n]+$' AND fence > 0 AND fence = highest) IS TRUE) AS are_valid
-    INTO leases FROM (
-        SELECT value ->> 'lock' AS lock, min((value ->> 'fence')::bigint) AS fence, max((value ->> 'fence')::bigint) AS highest,
-            min(ordinality) AS place
-        FROM jsonb_array_elements(call -> 'rows') WITH ORDINALITY GROUP BY 1
-    ) AS named;
-    IF (leases.are_valid AND (on_commit IN ('fail', 'allow') OR on_commit = 'check' AND call ? 'advanced')) IS NOT TRUE THEN
+    named := call -> 'rows';
+    FOR place IN 0 .. coalesce(jsonb_array_length(named), 0) - 1 LOOP
+        lock_name := named -> place ->> 'lock';
+        fence := named -> place ->> 'fence';
+        is_valid := lock_name ~ '^[^\t\n]+$' AND fence > 0 AND coalesce((leases -> lock_name)::bigint, fence) = fence;
+        EXIT WHEN is_valid IS NOT TRUE;
+        CONTINUE WHEN leases ? lock_name;
+        summary := CASE WHEN summary IS NULL THEN fence::text ELSE 'several' END;
+        leases := leases || jsonb_build_object(lock_name, fence);
+        lines := concat(lines, E'\n', lock_name, E'\t', fence);
+    END LOOP;
+    IF (is_valid AND (on_commit IN ('fail', 'allow') OR on_commit = 'check' AND call ? 'advanced')) IS NOT TRUE THEN
         RAISE EXCEPTION 'the call has a row without a lock or a fence, two fences of one lock, or an unknown `on_commit`'
             USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid',
             HINT = 'give each row the name of its lock, and the fence of your present lease';
@@ -37,8 +47,7 @@ BEGIN
     -- never waits for the turn of a paused holder, as it would if we locked the rows.
     IF coalesce((call ->> 'shares_lease')::boolean, true) THEN
         FOR lease IN
-            SELECT DISTINCT hashtextextended(value ->> 'lock', (value ->> 'fence')::bigint) AS turn, value ->> 'lock' AS lock
-            FROM jsonb_array_elements(call -> 'rows') ORDER BY 1
+            SELECT hashtextextended(key, value::bigint) AS turn, key AS lock FROM jsonb_each(leases) ORDER BY 1
         LOOP
             CONTINUE WHEN pg_try_advisory_xact_lock(lease.turn);
             usual_wait := current_setting('lock_timeout');
@@ -58,29 +67,17 @@ BEGIN
         END LOOP;
     END IF;
 
-    unused := set_config('fencepost.fence',
-        concat(txid_current(), ':', CASE leases.count WHEN 1 THEN leases.fence::text ELSE 'several' END, ':write', leases.lines), true);
+    unused := set_config('fencepost.fence', concat(txid_current(), ':', summary, ':write', lines), true);
 
-    IF on_commit <> 'allow' THEN
-        -- A guard that has let a commit pass stays open. Its own name keeps it from passing for the other kind.
-        guard := 'fencepost_' || on_commit || '_commit';
-        IF EXISTS (SELECT FROM pg_cursors WHERE name = guard::text) THEN
-            CLOSE guard;
-        END IF;
-    END IF;
     IF on_commit = 'fail' THEN
         EXECUTE format('DECLARE fencepost_fail_commit CURSOR WITH HOLD FOR SELECT %s.fencepost_check_rows(NULL)', @schema_text@);
     ELSIF on_commit = 'check' THEN
-        -- During the commit, the check cannot ask the store why a row is gone. But the cursor's snapshot still shows the
-        -- rows that this transaction has deleted since, with our transaction as their xmax.
-        EXECUTE format($guard$
-            DECLARE fencepost_check_commit CURSOR WITH HOLD FOR SELECT %1$s.fencepost_check_rows((
-                SELECT %2$L || jsonb_build_object('advanced', jsonb_agg(entry || jsonb_build_object('own_keys', ARRAY(
-                    SELECT key FROM %1$s.fencepost_read_rows(entry, 'read', ARRAY(SELECT jsonb_object_keys(entry -> 'key')), %4$L)
-                    WHERE age(locker) = 0))))
-                FROM jsonb_array_elements(%3$L) AS entry
-            )::text, %4$L)
-        $guard$, @schema_text@, call - 'advanced' || '{"on_commit": "allow", "can_ask_store": false}', call -> 'advanced', callers_path);
+        -- A guard that has let a commit pass stays open. Its own name keeps it from passing for the other kind.
+        IF EXISTS (SELECT FROM pg_cursors WHERE name = guard::text) THEN
+            CLOSE guard;
+        END IF;
+        EXECUTE format('DECLARE fencepost_check_commit CURSOR WITH HOLD FOR '
+            'SELECT %1$s.fencepost_check_rows(%1$s.fencepost_own_rows(%2$L, %3$L), %3$L)', @schema_text@, call, callers_path);
     END IF;
     RETURN txid_current();
 END

@@ -15,6 +15,7 @@ DECLARE
     call        jsonb := $1;
     guard       refcursor := 'fencepost_' || coalesce(call ->> 'on_commit', 'fail') || '_commit';
     has_guard   boolean := EXISTS (SELECT FROM pg_cursors WHERE name = guard::text);
+    entries     jsonb;
     entry       jsonb;
     own_fence   bigint;
     -- A row that the work inserts can have the fence of the first lease.
@@ -25,6 +26,11 @@ DECLARE
     has_verdict boolean;
     doubt       text;
     doubts      jsonb;
+    statement   text;
+    row_count   bigint;
+    row_fence   bigint;
+    row_writer  xid;
+    unused      text;
 BEGIN
     IF call IS NULL THEN
         RAISE EXCEPTION 'the work has tried to commit before its rows were checked, which has rolled it back'
@@ -39,8 +45,23 @@ BEGIN
             HINT = 'leave that to `fenced`, or in plain SQL, call fencepost_begin_work after BEGIN';
     END IF;
 
-    FOR entry IN SELECT jsonb_array_elements(call -> 'advanced') LOOP
+    entries := call -> 'advanced';
+    FOR place IN 0 .. jsonb_array_length(entries) - 1 LOOP
+        entry := entries -> place;
         own_fence := entry ->> 'fence';
+
+        -- The shortcut of fenced_advance.sql. It passes only a row that the steps below would pass without a doubt.
+        IF entry ? 'shortcut' THEN
+            statement := format('SELECT %I, xmin FROM %s WHERE %I IN (%L) FOR NO KEY UPDATE',
+                entry ->> 'column', (entry ->> 'relation')::oid::regclass, entry #>> '{shortcut,0}', entry #>> '{shortcut,1}');
+            unused := set_config('search_path', callers_path, true);
+            EXECUTE statement INTO row_fence, row_writer;
+            GET DIAGNOSTICS row_count = ROW_COUNT;
+            unused := pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+            CONTINUE WHEN row_count = 1 AND row_fence = own_fence
+                AND (entry -> 'writers' ? row_writer::text OR txid_status(txid_current() - age(row_writer)) = 'in progress');
+        END IF;
+
         missing_ok := coalesce((entry ->> 'missing_ok')::boolean, false);
         SELECT count(*), bool_and(is_unchanged OR is_written_here) AS are_ours,
             max(fence) FILTER (WHERE fence NOT IN (own_fence, first_fence)) AS foreign_fence

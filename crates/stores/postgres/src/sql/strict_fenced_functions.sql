@@ -20,7 +20,8 @@
 {begin}$source$), ('check_rows', 'text', 'text', 'VOLATILE', $source$
 {check}$source$), ('describe_rows', 'jsonb', 'jsonb', 'VOLATILE', $source$
 {describe}$source$), ('judge_rows', 'jsonb, bigint[], boolean', 'boolean', 'VOLATILE', $source$
-{judge}$source$)
+{judge}$source$), ('own_rows', 'text', 'text', 'STABLE', $source$
+{own}$source$)
         UNION ALL
         -- With the usual estimate of 1,000 rows, the server would plan the callers' queries again for each call.
         SELECT name, 'jsonb, text, text[]', 'TABLE (fence bigint, writer xid, locker xid, key jsonb) ROWS 1', volatility, $source$

@@ -110,8 +110,12 @@ def _transactions(options: argparse.Namespace) -> None:
 
 
 def _fenced(options: argparse.Namespace) -> None:
-    for table in fenced.report(options.only, options.rounds, options.seconds):
-        print(table.strip(), end="\n\n", flush=True)
+    results = {}
+    for language, measured in fenced.measure(options.only, options.rounds, options.seconds):
+        print(f"{language}:{fenced.report(measured)}", flush=True)
+        results[language] = measured
+    if results.keys() == fenced.LANGUAGES.keys():
+        page.write({"fenced": fenced.summarise(results)})
 
 
 def _counts(options: argparse.Namespace) -> None:

@@ -7,6 +7,7 @@ phase of the machine affects all of them. Each figure is the median of the round
 from __future__ import annotations
 
 import contextlib
+import itertools
 import os
 import random
 import subprocess
@@ -43,6 +44,15 @@ class Load(NamedTuple):
     store_url: str
 
 
+class Result(NamedTuple):
+    """The transactions a second of each method, in each round."""
+
+    load: Load
+    plain: list[float]
+    last: list[float]
+    today: list[float]
+
+
 # A worker serves the request `METHOD ROWS MILLISECONDS DATABASE STORE`. Until the time is over, each task picks ROWS
 # rows, and adds 1 to each with a read and a write. The method is `fenced` on `fenced_rows`, or `for-update` on
 # `plain_rows`. The reply is the number of transactions and their seconds. The worker keeps its connections to each URL.
@@ -68,8 +78,8 @@ def _rust(release: Release) -> list[str]:
 LANGUAGES: dict[str, Callable[[Release], list[str]]] = {"node": _node, "python": _python, "java": _java, "rust": _rust}
 
 
-def report(languages: list[str], rounds: int, seconds: float) -> Iterator[str]:
-    """Yield a table of transactions a second for each language."""
+def measure(languages: list[str], rounds: int, seconds: float) -> Iterator[tuple[str, list[Result]]]:
+    """Yield the results of each language."""
     releases = [Release(os.environ["LAST_SOURCE"], program("last")), Release(".", program(""))]
     for language in languages:
         with contextlib.ExitStack() as stack:
@@ -83,12 +93,28 @@ def report(languages: list[str], rounds: int, seconds: float) -> Iterator[str]:
                 for run in random.sample(list(rates), len(rates)):
                     rates[run].append(_rate(*run, seconds))
 
-        rows = []
-        for load in loads:
-            plain, old, new = (rates[load, worker, method][untimed:] for worker, method in methods)
-            ratios = spread(divide(new, old)), spread(divide(new, plain))
-            rows.append([*load[:3], *map(median, (plain, old, new)), *ratios])
-        yield f"{language}:{table(COLUMNS, rows)}"
+        yield language, [Result(load, *(rates[load, *way][untimed:] for way in methods)) for load in loads]
+
+
+def report(results: list[Result]) -> str:
+    """Return a table of one language's transactions a second."""
+    rows = [
+        [*load[:3], *map(median, (plain, old, new)), spread(divide(new, old)), spread(divide(new, plain))]
+        for load, plain, old, new in results
+    ]
+    return table(COLUMNS, rows)
+
+
+def summarise(results: dict[str, list[Result]]) -> str:
+    """Return the manual's table, with the median and the range of the four loads at each distance."""
+    rows = []
+    for language, distance_ms in itertools.product(results, (0, 1)):
+        near = [result for result in results[language] if result.load.distance_ms == distance_ms]
+        by_last = [median(divide(result.today, result.last)) for result in near]
+        by_plain = [median(divide(result.today, result.plain)) for result in near]
+        rate = median(median(result.today) for result in near)
+        rows.append([language.title(), distance_ms, rate, spread(by_plain), spread(by_last)])
+    return table(["language", "distance, ms", "transactions a second", "÷ FOR UPDATE", "÷ last release"], rows)
 
 
 def _prepare(stack: contextlib.ExitStack) -> Iterator[Load]:

@@ -74,6 +74,8 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("npm install ./fencepost", "scripts/testing/test-clients installs the packed files"),
     ("new Fencepost(", CLIENTS),
     ("await transactionLock(", CLIENTS),
+    ("model Order {", "scripts/testing/test-clients gives Prisma this model"),
+    ("function adapterFor(", "scripts/testing/test-clients runs the shared cases with this adapter"),
     ("from \"prom-client\"", CLIENTS),
     ("registry.scrape()", CLIENTS),
     ("catch (FencepostException", CLIENTS),

@@ -93,7 +93,8 @@ def measure(languages: list[str], rounds: int, seconds: float) -> Iterator[tuple
                 for run in random.sample(list(rates), len(rates)):
                     rates[run].append(_rate(*run, seconds))
 
-        yield language, [Result(load, *(rates[load, *way][untimed:] for way in methods)) for load in loads]
+        timed = {run: measured[untimed:] for run, measured in rates.items()}
+        yield language, [Result(load, *(timed[load, worker, method] for worker, method in methods)) for load in loads]
 
 
 def report(results: list[Result]) -> str:

@@ -8,7 +8,7 @@ import pg from "pg";
 import type { Language } from "./driver.js";
 import { withUserFirst } from "./libraries.js";
 import { Example } from "./manual.js";
-import { ask, eventually, Servers, who } from "./servers.js";
+import { ask, eventually, pause, Servers, who } from "./servers.js";
 
 const RECIPES: Record<string, [Language, string]> = {
   pg: ["node", "pg"],
@@ -29,7 +29,9 @@ describe("the manual's fenced writes", { concurrency: 3, timeout: 900_000 }, () 
       const { start, service, query, total } = await setUp(test, language, name);
       const breakLock = () => ask(service, "/break", "orders/1001", {}); // in place of 30 s
       const isStale = (holder: Example) =>
-        eventually(() => /Stale(Error|Exception): .*nothing was/.test(holder.errors));
+        eventually(() => /Stale(Error|Exception): .*nothing was/.test(holder.errors)).catch(() =>
+          assert.fail(`the holder has not ended as stale: ${holder.errors}`),
+        );
 
       // The next holder reads while the first is blocked after its own read.
       const blocked = start();
@@ -46,7 +48,7 @@ describe("the manual's fenced writes", { concurrency: 3, timeout: 900_000 }, () 
       const writers = async () => (await query("SELECT pid FROM pg_locks WHERE objid = 1 AND NOT granted")).rows;
       await eventually(async () => (await writers()).length === 1);
       const [{ pid }] = await writers();
-      paused.process.kill("SIGSTOP");
+      await pause(paused.process);
       await query("SELECT pg_advisory_unlock(1)");
       await breakLock();
       const killed = start();

@@ -1,13 +1,13 @@
 // What only the Java client has, and the recipes of its page. The assertions are in ../drivers/*Checks.java.
 
 import assert from "node:assert/strict";
-import { mkdtempSync, readdirSync, readFileSync, symlinkSync } from "node:fs";
+import { mkdtempSync, readdirSync, symlinkSync } from "node:fs";
 import { describe, it, type TestContext } from "node:test";
 import { fenceTable } from "fencepost";
 import pg from "pg";
 import { Driver } from "./driver.js";
 import { atFirst, relay } from "./relay.js";
-import { ask, eventually, run, Servers, TOKEN } from "./servers.js";
+import { ask, eventually, pause, run, Servers, TOKEN } from "./servers.js";
 
 const FLAGS = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 const SPRING = ["-cp", "classes:lib/*:spring/*", "SpringChecks"];
@@ -102,11 +102,8 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
         (error) => error.signal ?? error.stderr,
       );
       await waitsFor("transactionid");
-      transfer.child.kill(signal);
-      // The JVM's other threads go on until the one that got the signal has had its turn.
-      await eventually(
-        () => signal !== "SIGSTOP" || /\) T /.test(readFileSync(`/proc/${transfer.child.pid}/stat`, "utf8")),
-      );
+      if (signal === "SIGSTOP") await pause(transfer.child);
+      else transfer.child.kill(signal);
       await blocker.query("ROLLBACK");
       return { child: transfer.child, ending };
     };

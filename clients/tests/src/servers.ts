@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { type ChildProcess, execFile, type SpawnOptionsWithoutStdio, spawn } from "node:child_process";
 import { once } from "node:events";
-import { chownSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { chownSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { rm } from "node:fs/promises";
 import { connect, createServer } from "node:net";
 import { tmpdir, userInfo } from "node:os";
 import { resolve } from "node:path";
@@ -112,7 +113,8 @@ export class Servers {
     const port = await freePort();
     const args = ["-D", "data", "-F", "-h", "127.0.0.1", "-p", `${port}`, "-k", ""];
     const server = new Server(port, `${programs}/postgres`, args, { cwd, ...user });
-    this.test.after(() => server.kill("SIGQUIT").then(() => rmSync(cwd, { recursive: true })));
+    // On a busy disk, rmSync would block the event loop for longer than the timeouts of the cases beside this one.
+    this.test.after(() => server.kill("SIGQUIT").then(() => rm(cwd, { recursive: true })));
     await server.launch();
     const isReady = () =>
       run(`${programs}/pg_isready`, ["-h", "127.0.0.1", "-p", `${port}`]).then(Boolean, () => false);
@@ -212,6 +214,12 @@ export async function read<T>(service: Target, path: string): Promise<T> {
 
 export async function who(service: Target, name: string) {
   return (await (await ask(service, "", name)).json()) as { holders: { fence_str: string }[]; waiters: object[] };
+}
+
+/** Returns once the process has stopped. Its other threads go on until the one that got the signal has had its turn. */
+export async function pause(process: ChildProcess): Promise<void> {
+  process.kill("SIGSTOP");
+  await eventually(() => /\) T /.test(readFileSync(`/proc/${process.pid}/stat`, "utf8")));
 }
 
 /** In a container, no process may collect an orphan that has ended. */

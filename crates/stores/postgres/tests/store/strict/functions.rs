@@ -130,6 +130,11 @@ async fn a_row_that_comes_to_match_a_condition_does_not_hide_a_deleted_one() {
     client.batch_execute("INSERT INTO orders VALUES (2, 9, 0)").await.unwrap();
     server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE (shop, id) = (2, 1)"));
     assert_eq!(verdict(&client, &advanced).await, "FP012");
+
+    let advanced = begin(&client, &open_orders("0")).await;
+    client.batch_execute("INSERT INTO orders VALUES (3, 1, 0)").await.unwrap();
+    server.sql("postgres", &format!("{NEWER_HOLDER}; DELETE FROM orders WHERE (shop, id) = (1, 1)"));
+    assert_eq!(verdict(&client, &advanced).await, "FP012", "also if the condition has matched only one row");
 }
 
 #[tokio::test]

@@ -47,14 +47,14 @@ BEGIN
     -- The user's triggers can skip our updates by this setting. Writes of other triggers have another depth.
     unused := set_config('fencepost.advancing', pg_trigger_depth()::text, true);
 
-    -- All holders use one order, so that they don't deadlock. An entry with only a lock and a fence names no row.
+    -- All holders use one order, so that they don't deadlock. A single row saves the query, which is costly to start.
     entries := ARRAY[call #> '{rows,0}'];
     IF jsonb_array_length(call -> 'rows') <> 1 THEN
         entries := ARRAY(SELECT value FROM jsonb_array_elements(call -> 'rows')
             ORDER BY value ->> 'lock' COLLATE "C", value ->> 'table' COLLATE "C", value ->> 'key' COLLATE "C");
     END IF;
     FOREACH entry IN ARRAY entries LOOP
-        CONTINUE WHEN (entry - 'lock' - 'fence' = '{}') IS NOT FALSE;
+        CONTINUE WHEN (entry - 'lock' - 'fence' = '{}') IS NOT FALSE; -- a lease without a named row
         entry := '{"column": "fence"}' || entry;
         began := clock_timestamp();
         expected := coalesce(entry ->> 'expect', 'one');
@@ -164,7 +164,7 @@ BEGIN
             GROUP BY others, last);
     END LOOP;
 
-    IF began IS NULL THEN
+    IF cardinality(advanced) = 0 THEN
         RAISE EXCEPTION 'the call names no row'
             USING ERRCODE = 'FP015', CONSTRAINT = 'fencepost_invalid', HINT = 'give each row a lock, a fence, a table and a key';
     END IF;

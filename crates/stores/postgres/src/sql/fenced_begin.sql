@@ -26,6 +26,7 @@ BEGIN
         call := jsonb_build_object('rows', call);
     END IF;
     on_commit := coalesce(call ->> 'on_commit', 'fail');
+    -- For a few rows, a loop is cheaper than the start of a query that groups them.
     named := call -> 'rows';
     FOR place IN 0 .. coalesce(jsonb_array_length(named), 0) - 1 LOOP
         lock_name := named -> place ->> 'lock';

@@ -1,5 +1,6 @@
--- The source of fencepost_visit_rows, which sends all statements of a fenced transaction on the user's rows. It is also the
--- source of fencepost_read_rows, which is STABLE, and so sees the rows as the snapshot of its caller has them.
+-- The source of fencepost_visit_rows, which sends a fenced transaction's statements on the user's rows, except for the
+-- shortcut of fenced_advance.sql and fenced_check.sql. It is also the source of fencepost_read_rows, which is STABLE, and
+-- so sees the rows as the snapshot of its caller has them.
 --
 -- $1  an entry of `advanced`, as fenced_advance.sql describes it
 -- $2  'touch'    updates the rows without changing a value, so that the table checks and sets their fences

@@ -208,6 +208,15 @@ async fn a_row_with_a_misspelt_field_is_refused_and_not_left_out() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_call_that_names_no_row_is_refused() {
+    let (_server, client) = strict(ORDERS).await;
+    for rows in [r#"[{"lock": "a", "fence": 7}]"#, r#"{"rows": [], "shares_lease": false}"#] {
+        assert_eq!(run(&client, "fencepost_advance_rows", rows).await.unwrap_err(), "FP015", "{rows}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn a_key_can_have_a_composite_type() {
     let (_server, client) =
         strict("CREATE TYPE pair AS (a int, b text); CREATE TABLE orders (id pair PRIMARY KEY); INSERT INTO orders VALUES ('(1,x)')").await;

@@ -43,11 +43,12 @@ mod reading;
 mod record;
 mod running;
 mod tick;
+mod transactions;
 
 use std::time::Duration;
 
 use fencepost_core::{
-    claim::{Attempt, Contention, Holding},
+    claim::{Attempt, Contention, Holding, LossReason},
     error::{Error, ErrorKind, Operation},
     future::boxed,
     limits::Wait,
@@ -56,13 +57,20 @@ use fencepost_core::{
     purpose::Purpose,
 };
 use serde::{Serialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use tokio::sync::oneshot;
 
 pub use guard::OnceGuard;
+#[cfg(feature = "sqlx-postgres")]
+pub(crate) use json::encode_readable;
+#[doc(hidden)]
+pub use json::payload_bytes;
 pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 pub use tick::Tick;
+#[cfg(any(feature = "sqlx-mysql", feature = "sqlx-postgres"))]
+pub(crate) use transactions::as_work_of_transaction;
 
 use self::{
     guard::release,
@@ -88,8 +96,8 @@ const KEEP_FOR: &str = "keep_for";
 /// Does a piece of work once per idempotency key, and gives every repeated call the same result.
 ///
 /// Use it for requests that a client may retry but that must not take effect twice, such as a payment or a webhook. If
-/// all of the work happens in one database, it is safer to store the key in the same transaction instead. Created by
-/// [`Locks::once`](crate::Locks::once).
+/// all of the work happens in one PostgreSQL database, use `sqlx::transaction_once` instead, which stores the key in the
+/// same transaction. Created by [`Locks::once`](crate::Locks::once).
 ///
 /// The first caller does the work under a lease, and the store keeps its result as JSON for 24 hours after the work
 /// ends, or as long as [`keep_for`](Once::keep_for) says. Later callers get that result without doing anything. A
@@ -159,6 +167,7 @@ pub struct Once<P> {
     fingerprint: Option<String>,
     keep_for: Duration,
     again: bool,
+    in_transaction: bool,
     options: LeaseOptions,
 }
 
@@ -178,7 +187,15 @@ impl<P: Purpose> Once<P> {
     pub(crate) fn new(locks: Locks<P>, key: &str) -> Self {
         let options = LeaseOptions { wait: Wait::Once, ..LeaseOptions::default() };
         let key = key.to_owned();
-        Self { locks, key, fingerprint: None, keep_for: DEFAULT_RETENTION, again: false, options }
+        Self {
+            locks,
+            key,
+            fingerprint: None,
+            keep_for: DEFAULT_RETENTION,
+            again: false,
+            in_transaction: false,
+            options,
+        }
     }
 
     /// Ties the key to the request's payload, so that a key which is reused for a different request is refused.
@@ -208,6 +225,15 @@ impl<P: Purpose> Once<P> {
         self
     }
 
+    /// Allows the call inside the work of a fenced transaction or of `transaction_once`.
+    ///
+    /// It is refused there by default, because the stored result would outlast a rollback. So allow it only for work
+    /// that writes nothing in that transaction. [`spawn`](Once::spawn) needs no permission, since its work cannot.
+    pub fn in_transaction(mut self) -> Self {
+        self.in_transaction = true;
+        self
+    }
+
     lease_options!();
 
     /// Claims the key for work that is not a future, such as blocking code or a child process.
@@ -227,6 +253,9 @@ impl<P: Purpose> Once<P> {
     /// Returns the stored result if there is one, and otherwise takes the lock for the work. It reads the cell before
     /// it takes the lock and again afterwards, and the work is ours only if the cell is empty then.
     async fn claim<T: DeserializeOwned>(&self) -> Result<Begun<P, T>, Error> {
+        if !self.in_transaction {
+            transactions::refuse_inside_transaction()?;
+        }
         let (lock, cell) = self.lock_and_cell()?;
         let client = self.locks.client();
         let cell = cell.expiring(self.keep_for)?;
@@ -337,6 +366,24 @@ impl<P: Purpose> Once<P> {
             let error = Error::new(ErrorKind::Closed, Operation::Update, "the program is ending");
             Err(NotKept::Unknown(error))
         })
+    }
+
+    /// For the service: stores the result of work whose detached lease has ended, unless the key has one. The labels of
+    /// that lease are gone, so the options of this request apply. Returns what a retry would get.
+    #[doc(hidden)]
+    pub async fn keep_late<T: Serialize>(self, value: &T) -> Result<Result<Kept<Box<RawValue>>, Refusal>, Error> {
+        let (_, cell) = self.lock_and_cell()?;
+        let cell = cell.expiring(self.keep_for)?.while_closing();
+        let found = cell.fetch_to_change().await?;
+        if found.value.is_none() {
+            let by = self.locks.client().claimant_with(self.options.labels.clone()).without_process();
+            let result_cell = ResultCell { cell: cell.clone(), found, fingerprint: self.fingerprint.clone(), by };
+            if let Err(NotKept::Unknown(error)) = result_cell.keep(json::encode(value)).await {
+                return Err(error);
+            }
+        }
+        let expired = || Error::new(ErrorKind::Lost(LossReason::Expired), Operation::Update, "the result has expired");
+        cell.read().await?.ok_or_else(expired)?.outcome_for(&self)
     }
 
     /// The lock that is held while the work is done, and the cell for its result.

@@ -2,7 +2,8 @@
 //!
 //! If all of your work is one PostgreSQL transaction, use `transaction_lock`, which needs no store, lease or extra
 //! table. Use a fenced transaction on MySQL, or if other writers hold leases. It needs a store with fences, and tables
-//! that you have prepared with `fencepost fence-table --strict`.
+//! that you have prepared with `fencepost fence-table --strict`. For a request that a client may retry, such as an order,
+//! `transaction_once` stores the idempotency key in the same PostgreSQL transaction.
 //!
 //! [`run_fenced`](crate::lock::LockRequest::run_fenced) takes the lock, runs the transaction and releases the lock. If
 //! the lock must also cover other work, hold the lease yourself and call [`fenced()`].
@@ -40,14 +41,21 @@ mod postgres;
 mod row;
 mod run_fenced;
 #[cfg(feature = "sqlx-postgres")]
+mod savepoint;
+#[cfg(feature = "sqlx-postgres")]
 mod transaction_lock;
+#[cfg(feature = "sqlx-postgres")]
+mod transaction_once;
 mod turns;
 
-#[cfg(feature = "sqlx-postgres")]
-pub use self::transaction_lock::{transaction_lock, transaction_lock_in};
 pub use self::{
     database::Database,
-    error::Error,
+    error::{Error, Refusal},
     fenced::{fenced, fenced_with},
     row::Row,
+};
+#[cfg(feature = "sqlx-postgres")]
+pub use self::{
+    transaction_lock::{transaction_lock, transaction_lock_in},
+    transaction_once::{TransactionOnce, create_once_table, create_once_table_named, transaction_once},
 };

@@ -50,6 +50,8 @@ mod file_lock;
 mod keys;
 mod os;
 pub mod rate;
+#[doc(hidden)]
+pub mod request_sql;
 #[cfg(feature = "postgres")]
 pub mod requests;
 #[cfg(feature = "redis")]

@@ -2,7 +2,8 @@
 //!
 //! `fencepost::Locks::once` works with any kind of effect, but it cannot know whether a worker that died had finished
 //! its work. If all of the work is in one PostgreSQL database, choose this module instead. The effect and the stored
-//! result commit together, so the database has both or neither.
+//! result commit together, so the database has both or neither. It is for `tokio-postgres`; with `sqlx` and in the other
+//! languages, `transaction_once` does the same on the same table.
 //!
 //! Create the table once with [`Requests::script`], and then handle each request like this:
 //!
@@ -52,7 +53,8 @@ use tokio_postgres::{GenericClient, Transaction};
 
 use crate::{
     atomic::postgres::PgResult,
-    table::{only_row, quoted_table},
+    request_sql::{BEGIN, COLUMNS, KEEP},
+    table::{literal, quoted_table, raise},
 };
 
 /// A table that stores idempotency keys and their results. The [module](self) has an example.
@@ -65,7 +67,7 @@ pub struct Requests(String);
 pub enum Begun {
     /// The key is new. Do the work in this transaction, and call [`Requests::keep`] before you commit.
     Ours(Ours),
-    /// An earlier request did the work, and this is its result.
+    /// An earlier request did the work, and this is its result. It is empty if `transaction_once` could not store one.
     Repeated(Vec<u8>),
     /// Another transaction is doing the work right now. Over HTTP, respond with 409.
     InProgress,
@@ -77,7 +79,6 @@ pub enum Begun {
 #[derive(Debug)]
 pub struct Ours {
     key: String,
-    fingerprint: Option<Vec<u8>>,
 }
 
 /// The error for a result that is longer than [`MAX_CELL_BYTES`]. Roll the transaction back to undo the work.
@@ -95,25 +96,16 @@ impl Requests {
 
     /// Returns the SQL that creates the table, which is safe to run again.
     pub fn script(&self) -> String {
-        let table = &self.0;
-        format!(
-            "CREATE TABLE IF NOT EXISTS {table} (
-    key text PRIMARY KEY,
-    fingerprint bytea,
-    result bytea NOT NULL,
-    kept_until timestamptz NOT NULL
-);
-"
-        )
+        format!("CREATE TABLE IF NOT EXISTS {} ({});\n", self.0, COLUMNS.text())
     }
 
     /// Checks whether the work for `key` has been done, and if not, reserves the key for this transaction.
     ///
-    /// If you pass a `payload`, the table stores its hash, and the same key is refused with any other payload.
+    /// If you pass a `payload`, the table stores its hash, and the same key is refused with any other payload. A key
+    /// that this transaction has begun but not kept is [in progress](Begun::InProgress) too.
     ///
-    /// Use the default isolation level, `READ COMMITTED`, because a transaction with an older snapshot would miss a
-    /// result that was committed since. Also call [`keep`](Self::keep) before you begin the same key again in this
-    /// transaction, or you will be told to do the work twice.
+    /// Above the isolation level `READ COMMITTED`, the call fails with a serialization failure if the result was
+    /// committed after your snapshot, so repeat the transaction then.
     ///
     /// The reservation is an advisory lock that lasts until the transaction ends. It uses a 64-bit hash of the key, and
     /// if two keys happen to collide, one merely gets [`Begun::InProgress`].
@@ -121,30 +113,21 @@ impl Requests {
     /// # Cancel safety
     /// This call is cancel safe, because nothing changes until the transaction commits.
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {
-        let table = &self.0;
-        // The hash includes the table's `oid`, which is the same however a client spells the table's name.
-        let lock = "SELECT pg_catalog.pg_try_advisory_xact_lock(\
-            pg_catalog.hashtextextended($1, $2::text::regclass::oid::bigint)), pg_catalog.sha256($3)";
-        let row = transaction.query_one(lock, &[&key, table, &payload]).await?;
-        let (has_lock, fingerprint): (bool, Option<Vec<u8>>) = (row.try_get(0)?, row.try_get(1)?);
-        // A statement of its own, which sees what the previous holder of the lock has committed. Another repeat may
-        // have the lock.
-        let look = format!("SELECT fingerprint, result FROM {table} WHERE key = $1 AND kept_until > clock_timestamp()");
-        let Some(kept) = only_row(transaction, transaction.query(&look, &[&key]).await?).await? else {
-            return Ok(if has_lock {
-                Begun::Ours(Ours { key: key.to_owned(), fingerprint })
-            } else {
-                Begun::InProgress
-            });
-        };
-
-        if fingerprint.is_some() && fingerprint != kept.try_get(0)? {
-            return Ok(Begun::OtherPayload);
-        }
-        Ok(Begun::Repeated(kept.try_get(1)?))
+        let begin = self.in_table(&BEGIN.text().replace("$2", "pg_catalog.sha256($2)"));
+        // The reservation expires at once, so a commit without `keep` leaves the key free.
+        let row = transaction.query_one(&begin, &[&key, &payload, &0.0]).await?;
+        Ok(match row.try_get("answer")? {
+            "ours" => Begun::Ours(Ours { key: key.to_owned() }),
+            "repeated" => Begun::Repeated(row.try_get("result")?),
+            "not_kept" => Begun::Repeated(Vec::new()),
+            "other_payload" => Begun::OtherPayload,
+            _ => Begun::InProgress,
+        })
     }
 
     /// Stores the result as part of this transaction, and keeps it for `span` from now, by the server's clock.
+    ///
+    /// It fails and aborts the transaction if `ours` comes from another one, or from a savepoint that was rolled back.
     ///
     /// # Cancel safety
     /// The same as for [`begin`](Self::begin).
@@ -159,14 +142,11 @@ impl Requests {
             return Ok(Err(TooLong { bytes: result.len() }));
         }
 
-        let table = &self.0;
-        let keep = format!(
-            "INSERT INTO {table} VALUES ($1, $2, $3, clock_timestamp() + $4::float * interval '1 second')
-             ON CONFLICT (key) DO UPDATE SET fingerprint = excluded.fingerprint, result = excluded.result,
-                 kept_until = excluded.kept_until"
-        );
-        let Ours { key, fingerprint } = ours;
-        transaction.execute(&keep, &[&key, &fingerprint, &result, &span.as_secs_f64()]).await?;
+        let keep = self.in_table(&KEEP.text());
+        if transaction.execute(&keep, &[&ours.key, &result, &span.as_secs_f64()]).await? == 0 {
+            let message = "this transaction has not reserved the key, so its result is not stored; call `begin` in it";
+            raise(transaction, "invalid_transaction_state", message).await?;
+        }
         Ok(Ok(()))
     }
 
@@ -176,6 +156,12 @@ impl Requests {
     /// It is safe to repeat the call.
     pub async fn clean<C: GenericClient>(&self, client: &C) -> PgResult<u64> {
         client.execute(&format!("DELETE FROM {} WHERE kept_until <= clock_timestamp()", self.0), &[]).await
+    }
+
+    /// Our table can have any name, so it needs other quotes where it stands in a string.
+    fn in_table(&self, statement: &str) -> String {
+        let parts: Vec<_> = statement.split("'{table}'").map(|part| part.replace("{table}", &self.0)).collect();
+        parts.join(&literal(&self.0))
     }
 }
 

@@ -32,8 +32,8 @@ const MAX_LEASES: usize = 100_000;
 const WARN_EVERY: Duration = Duration::from_secs(60);
 /// The operations on a name that a full service still serves. None of them waits or takes a lock. The empty one is
 /// a `GET` of the name itself, with which an operator finds the holder that everybody waits for.
-const SERVED_OPERATIONS: [&str; 10] =
-    ["", "/renew", "/check", "/release", "/resign", "/keep", "/leave", "/finish", "/break", "/leader"];
+const SERVED_OPERATIONS: [&str; 11] =
+    ["", "/renew", "/check", "/release", "/resign", "/keep", "/keep-late", "/leave", "/finish", "/break", "/leader"];
 /// The other paths that it serves. A failed probe would restart the service, and end its locks.
 const SERVED_PATHS: [&str; 7] =
     ["/v1/leases/renew", "/v1/leases/release", "/v1/cancel", "/healthz", "/readyz", "/metrics", "/v1/private/metrics"];

@@ -12,7 +12,7 @@ const NAMED: [(&str, &[&str]); 4] = [
     ("/v1/locks/", &["hold", "take", "renew", "check", "release", "break"]),
     (ELECTIONS, &["lead", "leader", "events", "campaign", "renew", "resign"]),
     (JOBS, &["next", "begin", "finish", "pause", "resume"]),
-    ("/v1/once/", &["begin", "renew", "keep", "leave"]),
+    ("/v1/once/", &["begin", "renew", "keep", "keep-late", "leave"]),
 ];
 const JOBS: &str = "/v1/jobs/";
 const ELECTIONS: &str = "/v1/elections/";

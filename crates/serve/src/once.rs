@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use fencepost::{
-    Error, ErrorKind, LockName, Wait,
+    Efficiency, Error, ErrorKind, LockName, Wait,
     lock::Owner,
     once::{self, NotKept, Once, Refusal},
 };
@@ -95,6 +95,24 @@ pub(crate) struct Keep {
     without_result: Option<bool>,
 }
 
+/// The result of work whose lease has ended. The service no longer knows the fields of `begin`, so repeat them.
+#[derive(Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct KeepLate {
+    /// Any JSON. Later clients get exactly this text.
+    #[schema(value_type = Value, required = false)]
+    result: Option<Box<RawValue>>,
+    /// The work is done, but you cannot send its result. Later clients get the problem `not-kept`.
+    without_result: Option<bool>,
+    /// The same as in `begin`.
+    #[schema(value_type = Option<Value>)]
+    payload: Option<Box<RawValue>>,
+    /// The same as in `begin`.
+    keep_for: Option<Span>,
+    /// The same as in `begin`.
+    client: Option<String>,
+}
+
 /// Stands for a result that the client could not send. It has no JSON, so `once` records only that the work is done.
 struct Unsent;
 
@@ -123,24 +141,13 @@ pub(crate) async fn begin(
     if again {
         app.has_room()?; // before the kept result is removed
     }
-    if key.as_str().len() > MAX_KEY_BYTES {
-        return Err(Problem::field("name", format!("a key has at most {MAX_KEY_BYTES} bytes")));
-    }
 
     let ttl = input::ttl(begin.ttl)?.get();
     let labels = peer.labels(begin.client.as_deref(), access)?;
-    let keep_for = begin.keep_for.map(Duration::from);
-    if let Some(span) = keep_for {
-        fencepost::Ttl::called("time to keep the result", span)
-            .map_err(|error| Problem::field("keep_for", error.to_string()))?;
-    }
-
-    let wait = begin.wait.map_or(Wait::Once, |span| Wait::from(Duration::from(span)));
-    let once = app.locks.once(key.as_str()).ttl(ttl).wait(wait);
     let labels = labels.into_iter().chain(labels::detached(&**app.locks.store(), ttl));
+    let wait = begin.wait.map_or(Wait::Once, |span| Wait::from(Duration::from(span)));
+    let once = app.once(&key, begin.payload.as_deref(), begin.keep_for)?.ttl(ttl).wait(wait);
     let once = labels.fold(once, |once, (label, value)| once.label(label, value));
-    let once = once.fingerprint_json(&begin.payload).map_err(|error| Problem::field("payload", error.to_string()))?;
-    let once = keep_for.into_iter().fold(once, Once::keep_for);
     let once = if again { once.again() } else { once };
     match app.stopping.unless_begun(once.begin::<Box<RawValue>>()).await? {
         once::Begun::Repeated(kept) => {
@@ -188,20 +195,19 @@ pub(crate) async fn keep(
 
 async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusCode, Problem> {
     let Keep { owner, result, without_result } = keep;
-    if without_result == Some(true) && result.is_some() {
-        return Err(Problem::field("without_result", "leave out `result`"));
-    }
+    let is_unsent = is_unsent(result.as_deref(), without_result)?;
 
     // `keep` releases the lease too, so it counts a loss for the metrics as `App::release` does: only the first time.
     let is_first = app.losses.note_release(&owner);
     app.renewables.remove(&owner);
     let once = app.locks.once(key.as_str());
-    let kept = match without_result {
-        Some(true) => match once.keep(&owner, &Unsent).await {
+    let kept = if is_unsent {
+        match once.keep(&owner, &Unsent).await {
             Err(NotKept::Unfit(_)) => Ok(()),
             other => other,
-        },
-        _ => once.keep(&owner, &result).await,
+        }
+    } else {
+        once.keep(&owner, &result).await
     };
 
     if let Err(NotKept::Unknown(error)) = &kept
@@ -225,6 +231,38 @@ async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusC
     }
 }
 
+/// Keep the result of work that has outlasted its lease
+///
+/// Send this if the work has finished, but `keep` reports the problem `lost` or `repeated`. The result that is stored
+/// first wins, and the answer is the one that every retry gets.
+#[utoipa::path(post, path = "/v1/once/{name}/keep-late", tag = "once", request_body = KeepLate,
+    params(Named),
+    responses(
+        (status = 200, description = "The stored result, which may be another client's", body = Done),
+        Problem,
+    ))]
+pub(crate) async fn keep_late(
+    Caller { app, name: key, access, peer }: Caller,
+    Body(late): Body<KeepLate>,
+) -> Result<Json<Done>, Problem> {
+    let is_unsent = is_unsent(late.result.as_deref(), late.without_result)?;
+    let labels = peer.labels(late.client.as_deref(), access)?;
+    let once = app.once(&key, late.payload.as_deref(), late.keep_for)?;
+    let once = labels.into_iter().fold(once, |once, (label, value)| once.label(label, value));
+
+    let keep =
+        async move { if is_unsent { once.keep_late(&Unsent).await } else { once.keep_late(&late.result).await } };
+    let kept = app.record(keep).await??.map_err(|refusal| refused(&key, &refusal))?;
+    Ok(Json(Done { result: kept.value, at_unix_ms: kept.at_unix_ms }))
+}
+
+fn is_unsent(result: Option<&RawValue>, without_result: Option<bool>) -> Result<bool, Problem> {
+    match (result, without_result.unwrap_or_default()) {
+        (Some(_), true) => Err(Problem::field("without_result", "leave out `result`")),
+        (_, is_unsent) => Ok(is_unsent),
+    }
+}
+
 /// Leave the work to the next client
 #[utoipa::path(post, path = "/v1/once/{name}/leave", tag = "once", request_body = Mine,
     params(Named),
@@ -241,6 +279,23 @@ pub(crate) async fn leave(
 }
 
 impl App {
+    /// The request for `key`, with the options that decide what is stored.
+    fn once(
+        &self,
+        key: &LockName,
+        payload: Option<&RawValue>,
+        keep_for: Option<Span>,
+    ) -> Result<Once<Efficiency>, Problem> {
+        if key.as_str().len() > MAX_KEY_BYTES {
+            return Err(Problem::field("name", format!("a key has at most {MAX_KEY_BYTES} bytes")));
+        }
+        let keep_for = keep_for.map_or(once::DEFAULT_RETENTION, Duration::from);
+        fencepost::Ttl::called("time to keep the result", keep_for)
+            .map_err(|error| Problem::field("keep_for", error.to_string()))?;
+        let once = self.locks.once(key.as_str()).keep_for(keep_for);
+        once.fingerprint_json(&payload).map_err(|error| Problem::field("payload", error.to_string()))
+    }
+
     /// The problem for a client whose result is not kept.
     async fn not_kept(&self, key: &LockName, why: NotKept) -> Result<Problem, Error> {
         let kind = match &why {
@@ -254,7 +309,9 @@ impl App {
                 }
             },
             NotKept::Unknown(error) if matches!(error.kind(), ErrorKind::Lost(_)) => {
-                return Ok(Problem::lost(key.as_str(), "it was left before, or its time was over; no result is kept"));
+                let detail =
+                    "it was left before, or its time was over; no result is kept unless you send it to `keep-late`";
+                return Ok(Problem::lost(key.as_str(), detail));
             }
             NotKept::Unknown(error) => Problem::kind_of(error),
         };

@@ -49,6 +49,7 @@ pub(crate) fn router(app: Arc<App>) -> Router {
         .routes(routes!(once::begin))
         .routes(routes!(once::renew))
         .routes(routes!(once::keep))
+        .routes(routes!(once::keep_late))
         .routes(routes!(once::leave))
         .routes(routes!(listing::list))
         .routes(routes!(watch::who))

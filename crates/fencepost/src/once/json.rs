@@ -19,6 +19,7 @@ use serde_json::{
 };
 
 pub(super) use canonical::is_same;
+pub use canonical::payload_bytes;
 
 pub(super) type Json = Box<RawValue>;
 
@@ -34,7 +35,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Json, Error> {
 }
 
 /// Also checks that later calls can read the value, and don't get `None` where it has a `Some`.
-pub(super) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<Json, Error> {
+pub(crate) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<Json, Error> {
     let json = encode(value)?;
     catch_panic(|| {
         let replayed: T = serde_json::from_str(json.get())?;

@@ -38,13 +38,14 @@ impl<P: Purpose> Once<P> {
     /// This call is cancel safe. If you drop the future before the work has begun, it never begins. Otherwise the work
     /// continues and its result is stored, or the client logs a warning if it fails.
     pub async fn spawn<T, E>(
-        self,
+        mut self,
         work: impl Future<Output = Result<T, E>> + Send + 'static,
     ) -> Result<Ran<T, E>, Error>
     where
         T: Serialize + DeserializeOwned + Send + 'static,
         E: Send + 'static,
     {
+        self.in_transaction = true; // the work cannot borrow a transaction
         let guard = match self.claim().await? {
             Begun::Ours(guard) => guard,
             Begun::Repeated(kept) => return Ok(Ran::Repeated(kept)),
@@ -87,7 +88,7 @@ impl<P: Purpose> Once<P> {
     ///
     /// | error | reason |
     /// |---|---|
-    /// | [`ErrorKind::InvalidInput`] | the key or a duration is not valid |
+    /// | [`ErrorKind::InvalidInput`] | the key or a duration is not valid, or the call is [in a transaction](Once::in_transaction) |
     /// | [`ErrorKind::Unsupported`] | the store has no cells |
     /// | [`ErrorKind::Lost`] | the lease was lost before the work ended; a part of it may be done |
     /// | [`ErrorKind::Corrupt`] | the kept result is not a `T` |

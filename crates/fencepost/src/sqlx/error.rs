@@ -1,8 +1,8 @@
-//! Why a fenced transaction or a transaction lock has failed.
+//! Why a fenced transaction, a transaction lock or `transaction_once` has failed.
 
 use std::fmt;
 
-/// The error of a fenced transaction or a transaction lock.
+/// The error of a fenced transaction, a transaction lock or `transaction_once`.
 ///
 /// Both `sqlx::Error` and `fencepost::Error` convert into it, so you can use `?` on queries and locks in the same
 /// function.
@@ -29,6 +29,41 @@ pub enum Error {
     CommitUnknown(sqlx::Error),
     /// Another client held the lock until the wait timeout expired. The work has not begun.
     Busy(crate::Error),
+    /// `transaction_once` has neither done the work nor returned its result. The transaction can go on.
+    Refused(Refusal),
+}
+
+/// The reason why `transaction_once` neither did the work nor returned its result.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Refusal {
+    /// Another transaction is doing the work right now, so try again later.
+    InProgress,
+    /// The key was already used with a different payload. Retrying will not help.
+    OtherPayload,
+    /// The work was done, but its result could not be stored.
+    ResultNotKept,
+}
+
+impl Refusal {
+    /// Returns the HTTP status to respond with: 409 while the work is running, 422 for a different payload, and 410 if
+    /// the result could not be stored.
+    pub fn status(self) -> u16 {
+        match self {
+            Refusal::InProgress => 409,
+            Refusal::OtherPayload => 422,
+            Refusal::ResultNotKept => 410,
+        }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Refusal::InProgress => "another transaction is doing this work now; try again later",
+            Refusal::OtherPayload => "another request has used this key; use a new key for a new request",
+            Refusal::ResultNotKept => "this work is done, but its result could not be stored; it is not done again",
+        })
+    }
 }
 
 impl Error {
@@ -90,6 +125,7 @@ impl fmt::Display for Error {
                  work, and leave the commit to `fenced`",
             ),
             Error::Invalid(message) => f.write_str(message),
+            Error::Refused(refusal) => refusal.fmt(f),
             Error::Database(error) => error.fmt(f),
             Error::CommitUnknown(error) => write!(
                 f,

@@ -22,6 +22,7 @@ use super::{
     error::is_disconnect,
     turns,
 };
+use crate::once::as_work_of_transaction;
 
 /// Runs `work` in a transaction that commits only if no newer lock holder has reached any of its rows.
 ///
@@ -155,7 +156,7 @@ async fn run_work<DB: Database, T, E: From<Error>>(
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
     let Begun { mut transaction, advanced } = begun;
-    let (mut failure, state) = match work(&mut transaction).await {
+    let (mut failure, state) = match as_work_of_transaction(work(&mut transaction)).await {
         Err(failure) => (failure, DB::state_after_failure(&mut transaction, call).await.unwrap_or(State::Ended)),
         Ok(done) => {
             match DB::check(&mut transaction, call, &advanced).await.and_then(|state| check_leases(state, call)) {

@@ -115,7 +115,7 @@ pub async fn transaction_lock_in(
     boxed(take(db, locks, wait.into())).await
 }
 
-async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
+pub(super) async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
     let began = BootClock.now();
     let tries_first = locks.len() == 1 || wait == Wait::Forever;
     let mut query = if tries_first { try_in_turn(&locks) } else { wait_query(&locks, wait, Duration::ZERO) };

@@ -19,24 +19,24 @@ use crate::{
     tables::{static_sql, take},
 };
 
-fn cases() -> Value {
+pub(crate) fn cases() -> Value {
     serde_json::from_str(include_str!("../../../../tests/database-cases/cases.json")).unwrap()
 }
 
-fn text(value: &Value) -> &'static str {
+pub(crate) fn text(value: &Value) -> &'static str {
     static_sql(value.as_str().unwrap().to_owned())
 }
 
-fn list(value: &Value) -> &[Value] {
+pub(crate) fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap()
 }
 
-fn texts(value: &Value) -> Vec<&'static str> {
+pub(crate) fn texts(value: &Value) -> Vec<&'static str> {
     list(value).iter().map(text).collect()
 }
 
 #[derive(Debug)]
-enum Failure {
+pub(crate) enum Failure {
     Thrown,
     Call(Error),
 }
@@ -45,6 +45,15 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         Self::Call(error)
     }
+}
+
+pub(crate) fn server_with_schema(table: &Value) -> PostgresServer {
+    let server = PostgresServer::start();
+    server.sql("postgres", &texts(&table["schema"]).join(";"));
+    for name in texts(&table["strict"]) {
+        server.sql("postgres", &FencedTable::new(name).unwrap().strict().install_statements().join(";"));
+    }
+    server
 }
 
 struct Bank {
@@ -59,11 +68,7 @@ struct Bank {
 #[ignore = "needs PostgreSQL"]
 async fn run_fenced_passes_the_cases_of_all_languages() {
     let table = cases();
-    let server = PostgresServer::start();
-    server.sql("postgres", &texts(&table["schema"]).join(";"));
-    for name in texts(&table["strict"]) {
-        server.sql("postgres", &FencedTable::new(name).unwrap().strict().install_statements().join(";"));
-    }
+    let server = server_with_schema(&table);
     let clock = ManualClock::new();
     let bank = Bank {
         table,

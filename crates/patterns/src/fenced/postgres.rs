@@ -41,10 +41,14 @@ pub const LOCK_WAIT: Statement = Statement(include_str!("postgres/lock_wait.sql"
 pub const LOCK_ANSWER: Statement = Statement(include_str!("postgres/lock_answer.sql"));
 
 impl Statement {
-    /// Returns the statement as one line. None of its strings may contain `--`, which begins a comment here.
+    /// Returns the statement as one line.
     pub fn text(self) -> String {
-        let code = self.0.lines().filter_map(|line| line.split("--").next()).map(str::trim);
-        let text = code.filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ");
-        if text.contains("{refusal}") { text.replace("{refusal}", &LOCK_REFUSAL.text()) } else { text }
+        one_line(self.0).replace("{refusal}", &one_line(LOCK_REFUSAL.0))
     }
+}
+
+/// Removes the comments and line breaks. No string in `sql` may contain `--`, which begins a comment here.
+pub(crate) fn one_line(sql: &str) -> String {
+    let code = sql.lines().filter_map(|line| line.split("--").next()).map(str::trim);
+    code.filter(|line| !line.is_empty()).collect::<Vec<_>>().join(" ")
 }

@@ -155,3 +155,26 @@ fn a_result_that_comes_too_late_takes_no_lock() {
     assert_eq!(late.problem()["type"], "/problems/lost");
     assert_eq!(begin()["fence"], first["fence"].as_u64().unwrap() + 1);
 }
+
+#[test]
+fn a_late_result_is_stored_with_its_payload_unless_another_was_first() {
+    let world = World::new();
+    let late = |key: &str, body: &str| world.post(&format!("/v1/once/{key}/keep-late"), body);
+    let begin = |key: &str, body: &str| world.post(&format!("/v1/once/{key}/begin"), body);
+
+    let rival = begin("a", r#"{"payload": {"cents": 1}}"#).json();
+    let first = late("a", r#"{"result": "first", "payload": {"cents": 1}}"#);
+    assert_eq!((first.status, &first.json()["result"]), (200, &json!("first")));
+    let second = world.post("/v1/once/a/keep", &json!({ "owner": rival["owner"], "result": "second" }).to_string());
+    assert_eq!(second.problem()["type"], "/problems/repeated");
+    assert_eq!(late("a", r#"{"result": "second", "payload": {"cents": 1}}"#).json()["result"], "first");
+    assert_eq!(begin("a", r#"{"payload": {"cents": 1}}"#).json()["result"], "first");
+    assert_eq!(begin("a", r#"{"payload": {"cents": 2}}"#).status, 422);
+    assert_eq!(late("a", r#"{"result": "third", "payload": {"cents": 2}}"#).status, 422);
+
+    assert_eq!(late("b", r#"{"without_result": true}"#).problem()["type"], "/problems/not-kept");
+    assert_eq!(begin("b", "").problem()["type"], "/problems/not-kept");
+
+    late("c", r#"{"result": 1, "keep_for": "50ms"}"#);
+    eventually(|| begin("c", "").status == 201);
+}

@@ -26,17 +26,25 @@ impl<P: Purpose> Once<P> {
     /// # Errors
     /// Fails with [`ErrorKind::InvalidInput`] if the value cannot be written as JSON.
     pub fn fingerprint_json<T: Serialize + ?Sized>(self, payload: &T) -> Result<Self, Error> {
-        let bytes = super::encode(payload).and_then(|json| match json.get() {
-            "null" => Ok(None),
-            text if text.starts_with('"') => Ok(Some(serde_json::from_str::<String>(text)?.into_bytes())),
-            _ => Ok(Some([&[NOT_TEXT], canonical(&json)?.as_bytes()].concat())),
-        });
-        let bytes = bytes.map_err(|source| {
-            let message = "the payload cannot be written as JSON";
-            Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied().caused_by(source)
-        })?;
-        Ok(bytes.into_iter().fold(self, Self::fingerprint))
+        Ok(payload_bytes(payload)?.into_iter().fold(self, Self::fingerprint))
     }
+}
+
+/// Returns the bytes that stand for a payload in every language, or `None` for `null`.
+///
+/// # Errors
+/// Fails if the value cannot be written as JSON.
+#[doc(hidden)]
+pub fn payload_bytes<T: Serialize + ?Sized>(payload: &T) -> Result<Option<Vec<u8>>, Error> {
+    let bytes = super::encode(payload).and_then(|json| match json.get() {
+        "null" => Ok(None),
+        text if text.starts_with('"') => Ok(Some(serde_json::from_str::<String>(text)?.into_bytes())),
+        _ => Ok(Some([&[NOT_TEXT], canonical(&json)?.as_bytes()].concat())),
+    });
+    bytes.map_err(|source| {
+        let message = "the payload cannot be written as JSON";
+        Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied().caused_by(source)
+    })
 }
 
 /// Whether `kept` is what a client has stored for `result`.

@@ -9,7 +9,7 @@
 //! | change a value based on what it was | [`update`] |
 //! | give each task to one worker at a time | `claims` |
 //! | limit how often something happens | [`rate`] |
-//! | handle a request exactly once, inside your PostgreSQL transaction | `requests` |
+//! | handle a request exactly once, inside your PostgreSQL transaction | `requests`, or `fencepost::sqlx::transaction_once` |
 //!
 //! For idempotent work outside such a transaction, use `fencepost::Locks::once`. If you are not sure what you need, run
 //! `fencepost advise`, which asks you the questions in [`choosing`] and `docs/reference/advice.md`.

@@ -36,6 +36,10 @@ async fn order(pool: PgPool, once: TransactionOnce) -> Result<i32, Error> {
     Ok(id)
 }
 
+async fn until_somebody_waits(pool: &PgPool) {
+    while pool.fetch_optional("SELECT FROM pg_locks WHERE NOT granted").await.unwrap().is_none() {}
+}
+
 fn count(server: &PostgresServer, table: &str) -> u32 {
     server.value("postgres", &format!("SELECT count(*) FROM {table}")).parse().unwrap()
 }
@@ -61,12 +65,30 @@ async fn a_waiter_does_the_work_if_the_first_caller_dies() {
     transaction_once("k").run(&mut first, async |db| insert(db).await).await.unwrap();
 
     let kill = async {
-        let waiters = "SELECT FROM pg_locks WHERE NOT granted";
-        while pool.fetch_optional(waiters).await.unwrap().is_none() {}
+        until_somebody_waits(&pool).await;
         first.execute("SELECT pg_terminate_backend(pg_backend_pid())").await.unwrap_err();
     };
     let (id, ()) = tokio::join!(order(pool.clone(), transaction_once("k").wait(Wait::Forever)), kill);
     assert_eq!((id.unwrap(), count(&server, "orders")), (2, 1));
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_result_that_commits_between_the_lookup_and_the_lock_is_found() {
+    let (server, pool) = shop().await;
+    let gate = "CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql
+                    AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+                CREATE TRIGGER gate BEFORE INSERT ON fencepost_requests EXECUTE FUNCTION gate()";
+    server.sql("postgres", gate);
+    let mut first = pool.begin().await.unwrap();
+    transaction_once("k").run(&mut first, async |db| insert(db).await).await.unwrap();
+
+    let commit = async {
+        until_somebody_waits(&pool).await;
+        first.commit().await.unwrap();
+    };
+    let (id, ()) = tokio::join!(order(pool.clone(), transaction_once("k").wait(Wait::Forever)), commit);
+    assert_eq!((id.unwrap(), count(&server, "orders")), (1, 1));
 }
 
 #[tokio::test]

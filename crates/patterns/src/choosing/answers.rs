@@ -120,7 +120,7 @@ SELECT result FROM seen WHERE account = $1 AND key = $2 AND request = $3;",
         "A key expires after 24 hours by default, and a retry that comes later repeats the work.",
         "The work is also repeated if the worker crashes or loses its lease before the result is stored. To be safe \
          from that, have the provider check the key too, or commit the work and the result in one transaction, as \
-         `fencepost::patterns::requests` does on PostgreSQL.",
+         `transaction_once` does on PostgreSQL.",
         "A caller that makes up a new key for each attempt is not protected.",
     ],
     needs: Needs::Cells,

@@ -17,7 +17,7 @@ const BALANCES: &str = "SELECT string_agg(balance::text, ' ' ORDER BY name) FROM
 fn the_manual_prints_each_snippet() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let read = |page| fs::read_to_string(root.join("../../docs").join(page)).unwrap();
-    let pages = [read("guides/patterns-without-a-lock.md"), read("reference/advice.md")];
+    let pages = [read("guides/patterns-without-a-lock.md"), read("reference/advice.md"), read("languages/rust.md")];
     for file in fs::read_dir(root.join("snippets")).unwrap() {
         let path = file.unwrap().path();
         let block = format!("```rust,no_run\n{}```", fs::read_to_string(&path).unwrap());
@@ -137,10 +137,10 @@ mod requests {
     #[ignore = "needs PostgreSQL"]
     async fn each_customer_pays_once_and_only_what_they_have() {
         let database = Database::new();
-        database.sql(&Requests::of("requests").script());
         database.sql("CREATE TABLE accounts (id bigint PRIMARY KEY, name text, balance bigint)");
         database.sql("INSERT INTO accounts VALUES (1, 'alice', 100), (2, 'bob', 100)");
-        let mut one = client(&database.url()).await;
+        let pool = sqlx::PgPool::connect(&database.url()).await.unwrap();
+        fencepost::sqlx::create_once_table(&pool).await.unwrap();
         for (account, key, amount, status) in [
             (1, "order-1", 30, 200),
             (1, "order-1", 30, 200),
@@ -151,12 +151,12 @@ mod requests {
             (1, "order-2", 71, 402),
             (7, "order-2", 30, 402),
         ] {
-            assert_eq!(charge(&mut one, account, key, amount).await.unwrap(), status, "{account} {key} {amount}");
+            assert_eq!(charge(&pool, account, key, amount).await.unwrap(), status, "{account} {key} {amount}");
         }
         assert_eq!(database.value(BALANCES), "70 70");
 
-        let mut other = client(&database.url()).await;
-        tokio::try_join!(charge(&mut one, 1, "order-2", 30), charge(&mut other, 1, "order-2", 30)).unwrap();
+        let both = tokio::try_join!(charge(&pool, 1, "order-3", 30), charge(&pool, 1, "order-3", 30));
+        assert_eq!(both.unwrap(), (200, 200));
         assert_eq!(database.value(BALANCES), "40 70");
     }
 }

@@ -1,4 +1,4 @@
-// What `fenced` and `transactionLock` need from a database library. The folder `adapters` has this for eight libraries,
+// What `fenced` and the calls in a transaction need from a database library. The folder `adapters` has this for eight libraries,
 // which it recognizes by their members, since this package imports none of them.
 
 import { type FencepostError, failure } from "./errors.js";
@@ -34,13 +34,19 @@ export interface Adapter extends DatabaseAdapter<unknown> {
   isExhausted?: (() => boolean) | undefined;
 }
 
-/** The user's own transaction, as `transactionLock` needs it. */
+/** The user's own transaction, as `transactionLock` and `transactionOnce` need it. */
 export interface LockTarget {
   send: SendStatement;
   /** Whether the library knows that a transaction is open. Otherwise the server has to tell. */
   isOpen: boolean;
   takesScripts?: boolean;
   timeoutMs?: number | undefined;
+  /** Returns an object that stands for the connection's present transaction, if the driver tells when one ends. */
+  identify?: (() => object) | undefined;
+  /** If a cache answers all reads, how to turn that off. */
+  cacheFix?: string | undefined;
+  /** For a library that would remember the failed work of `transactionOnce`. Calls `body` with the transaction for that work. */
+  nest?: (<T>(body: (tx: unknown) => Promise<T>) => Promise<T>) | undefined;
 }
 
 /** Each function returns `undefined` for the objects of other libraries. */
@@ -74,14 +80,7 @@ export function insideTransaction(): FencepostError {
 export function outsideTransaction(): FencepostError {
   return failure(
     "invalid",
-    "no transaction is open, so the lock would end at once; pass the tx of db.transaction(), or a client from " +
+    "no transaction is open, so the call would protect nothing; pass the tx of db.transaction(), or a client from " +
       "pool.connect() after BEGIN, and not the pool or db itself",
-  );
-}
-
-export function cachesAllQueries(fix: string): FencepostError {
-  return failure(
-    "invalid",
-    `this transaction answers all reads from a cache, which would hide the writes of the lock's last holder, so no lock was taken; ${fix}, or use fenced`,
   );
 }

@@ -3,6 +3,7 @@
 
 import { performance } from "node:perf_hooks";
 import * as timers from "node:timers";
+import { inSharedContext } from "./shared-context.js";
 
 /** A test that fakes the timers later does not replace these. */
 const realSetTimeout = timers.setTimeout;
@@ -95,7 +96,7 @@ export class Alarm {
 
   /** It uses the global timers, so that a lease which a test leaves behind under fake ones does not hang the test run. */
   static #keepProcessAlive(): void {
-    const timer = setTimeout(Alarm.#keepProcessAlive, MAX_TIMER_MS);
+    const timer = inSharedContext(() => setTimeout(Alarm.#keepProcessAlive, MAX_TIMER_MS));
     const clear = clearTimeout;
     Alarm.#letProcessExit = () => clear(timer);
   }
@@ -104,7 +105,8 @@ export class Alarm {
     realClearTimeout(Alarm.#timer);
     const first = Alarm.#heap[0];
     Alarm.#timerAt = first ? Math.min(first.#dueAt, now + CHECK_MS) : Infinity;
-    Alarm.#timer = first && realSetTimeout(Alarm.#ringAllDue, Math.max(1, Math.ceil(Alarm.#timerAt - now)));
+    const delayMs = Math.max(1, Math.ceil(Alarm.#timerAt - now));
+    Alarm.#timer = first && inSharedContext(() => realSetTimeout(Alarm.#ringAllDue, delayMs));
     Alarm.#timer?.unref();
   }
 

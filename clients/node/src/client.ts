@@ -26,6 +26,7 @@ import { type Service, serviceAt } from "./service.js";
 import { describeLocks, parseParts, type Several, SeveralLeases, sortedNames } from "./several.js";
 import { privateService } from "./sharing.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
+import { Suspicions } from "./suspicions.js";
 import { type Testing, testingOf } from "./testing.js";
 import { type Reply, Transport } from "./transport.js";
 import type { Part } from "./watchdog-group.js";
@@ -56,6 +57,7 @@ export interface Leader {
 export class Fencepost implements AsyncDisposable {
   #transport: Transport;
   readonly #leasing: Leasing;
+  readonly #suspicions = new Suspicions();
   #closed: Promise<void> | undefined;
 
   /**
@@ -214,6 +216,7 @@ export class Fencepost implements AsyncDisposable {
   async lead(name: string, first: LeadOptions, second?: Work<Leadership, unknown>): Promise<void> {
     const [options, work] = optionsAndWork(first, second);
     const { onError, ...others } = options;
+    using _ = this.#suspicions.watch("lead", name, options.signal, this.#transport.services[0] as Service);
     await repeat(name, options, this.#leasing.activities, async (signal) => {
       const leadership = await this.#campaign(name, { ...others, signal });
       return () => leadership.runUntil(signal, this.#leasing.nesting.holding([name], work)).then(() => "done");
@@ -238,6 +241,8 @@ export class Fencepost implements AsyncDisposable {
    * safe to retry. If your users choose the key, put their account into it, or two users could get the same result. If
    * `work` throws or its process dies, the next caller runs it again, so each of its steps must be safe to repeat.
    *
+   * For writes to PostgreSQL, {@link transactionOnce} is safer, since its key commits with them.
+   *
    * A duplicate that arrives during the work waits for its result, for up to `waitMs`, which by default has no limit.
    *
    * The result is stored as JSON, and even the first caller gets it in that form. If it is too long, or JSON cannot hold
@@ -246,6 +251,7 @@ export class Fencepost implements AsyncDisposable {
    *
    * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`. In a web
    * service, answer with the error's {@link FencepostError.httpStatus | httpStatus}, if it has one.
+   * @throws InvalidRequestError inside the work of `fenced` or `transactionOnce`, unless you set `inTransaction`.
    */
   once<T>(key: string, options: OnceOptions, work: Work<Lease, T>): Promise<Jsonified<T>>;
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {
@@ -270,6 +276,7 @@ export class Fencepost implements AsyncDisposable {
         "schedule needs the option cron and a function, as in schedule(name, { cron: '0 3 * * *' }, work)",
       );
     }
+    using _ = this.#suspicions.watch("schedule", name, options.signal, this.#transport.services[0] as Service);
     await runOnSchedule(this.#leasing, this.#transport, name, ...optionsAndWork(options, work));
   }
 

@@ -5,6 +5,7 @@
 // locked, and the next holder could not work.
 
 import { type Adapter, firstRow, type RunTransaction, type SendStatement } from "./adapter.js";
+import { EnclosingWork } from "./enclosing-work.js";
 import { BusyError, failure, warn } from "./errors.js";
 import { explain, explainAdvance, explainCheck, explainCommit, rethrowAs } from "./fenced-errors.js";
 import { type LeasedRow, type NamedRow, namedRow } from "./fenced-row.js";
@@ -19,10 +20,11 @@ import { findServerError } from "./server-errors.js";
 import type { Several, SeveralLeases } from "./several.js";
 import { ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS } from "./sql.js";
 import { Stopwatch } from "./stopwatch.js";
-import { withoutGenerator, workOf } from "./work.js";
+import { finished } from "./unfinished.js";
+import { type Returned, workOf } from "./work.js";
 
 /** The function that you pass to `fenced`. Send all its statements through `tx`, and leave the commit to `fenced`. */
-export type FencedWork<Db, T> = (tx: TransactionOf<Db>, held: Several) => T | PromiseLike<T>;
+export type FencedWork<Db, T> = (tx: TransactionOf<Db>, held: Several) => Returned<T>;
 
 /** The options of `fenced`. */
 export interface FencedOptions<Db> extends SeveralOptions {
@@ -81,7 +83,7 @@ export class FencedCall {
     if (setup !== undefined && typeof setup !== "function") throw failure("invalid", "setup must be a function of tx");
     if (options.waitMs !== Infinity) toSpan(options.waitMs ?? 0);
     this.#db = db;
-    this.#adapter = adapterOf(db);
+    this.#adapter = adapterOf(db, "fenced");
     this.#options = options;
     this.#setup = setup;
     this.#lease = lease === undefined ? undefined : HeldLease.of(lease);
@@ -180,7 +182,7 @@ export class FencedCall {
       held.check();
       this.#options.signal?.throwIfAborted();
       this.#hasWorkBegun = true;
-      this.#result = await loan.run(() => mark(() => withoutGenerator(() => this.#work(tx, held))(undefined)));
+      this.#result = await loan.run(() => new EnclosingWork("fenced").run(() => mark(() => this.#work(tx, held))));
 
       const checked = await send(this.#statement(CHECK_ROWS, advanced)).catch((error) =>
         Promise.reject(explainCheck(error)),
@@ -205,14 +207,15 @@ export class FencedCall {
         await work(tx, send, loan);
       });
     }
+    const setUp = async (tx: unknown) => await finished(await this.#setup?.(tx));
     const run: RunTransaction = (body, admit) => adapter.runTransaction(body, admit);
     await transaction(run, async (tx, send, loan) => {
       await send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-      await loan.run(() => this.#setup?.(tx));
+      await loan.run(() => setUp(tx));
       advanced = String(firstRow(await send(this.#statement(ADVANCE_ROWS, call())))[0]);
     });
     await transaction(run, async (tx, send, loan) => {
-      await loan.run(() => this.#setup?.(tx));
+      await loan.run(() => setUp(tx));
       await send(this.#statement(BEGIN_WORK, advanced));
       await work(tx, send, loan);
     });

@@ -10,7 +10,6 @@ const STATUSES = new Map([
   ["other-payload", 422],
   ["closed", 503],
   ["lost", 503],
-  ["repeated", 503],
 ]);
 
 /** The statuses that this file has set, as opposed to those that the user's code has. */

@@ -20,6 +20,7 @@ export type { Jsonified, NotStored } from "./json.js";
 export type { Leadership, Lease, Run } from "./lease.js";
 export type { Database, OpenTransaction, TransactionOf } from "./libraries.js";
 export { metrics } from "./metrics.js";
+export { createOnceTable, type OnceTableOptions } from "./once-table.js";
 export type {
   AcquireOptions,
   CampaignOptions,
@@ -42,4 +43,6 @@ export {
 export type { Several } from "./several.js";
 export type { Testing } from "./testing.js";
 export { type TransactionLockOptions, transactionLock } from "./transaction-lock.js";
-export type { Work } from "./work.js";
+export { type TransactionOnceOptions, transactionOnce } from "./transaction-once.js";
+export type { Observable } from "./unfinished.js";
+export type { Returned, Work } from "./work.js";

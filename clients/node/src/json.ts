@@ -2,6 +2,7 @@
 // so these functions refuse or preserve such values.
 
 import { types } from "node:util";
+import { whatHasNotRun } from "./unfinished.js";
 
 type Json = string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json };
 
@@ -11,7 +12,6 @@ type Omitted = undefined | void | ((...args: never[]) => unknown);
 
 /** These keep their contents where JSON doesn't look. `arrayBuffer` stands for a `Response` and its relatives. */
 type Opaque =
-  | bigint
   | symbol
   | RegExp
   | Iterable<unknown>
@@ -20,8 +20,8 @@ type Opaque =
   | { arrayBuffer(): unknown };
 
 /**
- * The type of a result of `once`, which has been through JSON. For example, a `Date` becomes a string, and methods are
- * left out. A value that JSON cannot hold, such as a `Map` or an `Error`, becomes {@link NotStored}.
+ * The type of a result of `once`, which has been through JSON. For example, a `Date` and a `bigint` become strings, and methods
+ * are left out. A value that JSON cannot hold, such as a `Map` or an `Error`, becomes {@link NotStored}.
  */
 export type Jsonified<T> = unknown extends T ? T : T extends Omitted ? null : Value<T>;
 
@@ -34,13 +34,17 @@ type Value<T> = T extends Json
   ? T
   : T extends { toJSON(): infer Written }
     ? Jsonified<Written>
-    : T extends readonly unknown[]
-      ? { [Index in keyof T]: Jsonified<T[Index]> }
-      : T extends Opaque
-        ? NotStored<T>
-        : keyof Error extends keyof T
-          ? NotStored<T>
-          : { [Key in keyof T as KeptKey<Key, T[Key]>]: Member<T[Key]> };
+    : T extends bigint
+      ? string
+      : T extends Uint8Array | ArrayBuffer
+        ? { type: "Buffer"; data: number[] }
+        : T extends readonly unknown[]
+          ? { [Index in keyof T]: Jsonified<T[Index]> }
+          : T extends Opaque
+            ? NotStored<T>
+            : keyof Error extends keyof T
+              ? NotStored<T>
+              : { [Key in keyof T as KeptKey<Key, T[Key]>]: Member<T[Key]> };
 
 /** `never` for a property that JSON leaves out. In this file, `unknown extends T` tests for `any` and `unknown`. */
 type KeptKey<Key, T> = Key extends symbol ? never : unknown extends T ? Key : [T] extends [Omitted] ? never : Key;
@@ -48,35 +52,77 @@ type KeptKey<Key, T> = Key extends symbol ? never : unknown extends T ? Key : [T
 /** Like `Jsonified`, for a property. If JSON omits its value, it reads as `undefined` rather than `null`. */
 type Member<T> = unknown extends T ? T : T extends Omitted ? undefined : Value<T>;
 
-/** Returns `value` as it comes back from JSON. Throws if that would lose some of its data. */
-export function throughJson<T>(value: T): Jsonified<T> {
-  if (typeof value === "function") throw unfit("a function");
-  return JSON.parse(JSON.stringify(value, refuseLoss) ?? "null");
+/** Returns the JSON of a result. Throws if that would lose some of its data. */
+export function resultToJson(result: unknown): string {
+  if (typeof result === "function") throw unfit("a function");
+  return JSON.stringify(result, keepData) ?? "null";
 }
 
-/** A replacer, so `value` is what `toJSON` has returned, if there is one. */
-function refuseLoss(this: Record<string, unknown>, key: string, value: unknown): unknown {
+/** Converts what the row of an ORM can have. It is a replacer, so `value` is what `toJSON` has returned, if there is one. */
+function keepData(this: Record<string, unknown>, key: string, value: unknown): unknown {
+  const original = this[key];
+  if (typeof value === "bigint") return String(value);
+  if (whatHasNotRun(original)) throw unfit("work that has not run");
+  return bytesOf(value)?.toJSON() ?? refuseLoss(withGetters(value), original);
+}
+
+/** Returns an instance of the user's class as a plain object, with the values of its getters. */
+function withGetters(value: unknown): unknown {
+  if (typeof value !== "object" || value === null || classesOf(value).length === 0 || isBuiltIn(value)) return value;
+  const data: Record<string, unknown> = { ...value };
+  // Only a getter that a class declares has such a name. One that an ORM has added may send a query.
+  for (const [name] of gettersOf(value).filter(([name, { get }]) => get?.name === `get ${name}`)) {
+    try {
+      data[name] = Reflect.get(value, name);
+    } catch {
+      // It has no value either, usually because it needs a relation that was not loaded.
+    }
+  }
+  if (Object.values(data).some((each) => typeof each !== "function")) return data;
+  throw unfitInstance(value);
+}
+
+/** Returns `value`, unless JSON would lose some of its data. `original` is what it was before its `toJSON`. */
+export function refuseLoss(value: unknown, original: unknown): unknown {
   if (typeof value === "number" && !Number.isFinite(value)) throw unfit(`${value}`);
   if (typeof value === "bigint" || typeof value === "symbol") throw unfit(`a ${typeof value}`);
-  if (value === null && types.isDate(this[key])) throw unfit("an invalid Date");
-  if (typeof value === "object" && value !== null && hasHiddenData(value)) {
-    throw unfit(`an instance of ${value.constructor?.name || value.toString()}`);
-  }
+  if (value === null && types.isDate(original)) throw unfit("an invalid Date");
+  if (typeof value === "object" && value !== null && hasHiddenData(value)) throw unfitInstance(value);
   return value;
+}
+
+export function bytesOf(value: unknown): Buffer | undefined {
+  if (types.isUint8Array(value)) return Buffer.from(value.buffer, value.byteOffset, value.byteLength);
+  return types.isArrayBuffer(value) ? Buffer.from(value) : undefined;
 }
 
 /** JSON writes only an object's own fields, which is enough for a literal, and for a class that just holds data. */
 function hasHiddenData(value: object): boolean {
+  if (classesOf(value).length === 0) return false;
+  return isBuiltIn(value) || gettersOf(value).length > 0 || Object.keys(value).length === 0;
+}
+
+/** A literal and an array have none. */
+function classesOf(value: object): object[] {
+  if (Array.isArray(value)) return [];
   // Jest runs tests with globals of their own, so a comparison with `Object.prototype` would fail there.
   const classes: object[] = [];
   for (let each = Object.getPrototypeOf(value); each && Object.getPrototypeOf(each); each = Object.getPrototypeOf(each))
     classes.push(each);
-  if (classes.length === 0 || Array.isArray(value)) return false;
+  return classes;
+}
 
-  const isBuiltIn = Object.prototype.toString.call(value) !== "[object Object]" || value instanceof Error;
-  const members = classes.flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)));
-  const hasGetter = members.some(([name, { get }]) => get && !Object.hasOwn(value, name));
-  return isBuiltIn || hasGetter || Object.keys(value).length === 0;
+function gettersOf(value: object): [string, PropertyDescriptor][] {
+  const members = classesOf(value).flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)));
+  return members.filter(([name, { get }]) => get && !Object.hasOwn(value, name));
+}
+
+function isBuiltIn(value: object): boolean {
+  return Object.prototype.toString.call(value) !== "[object Object]" || value instanceof Error;
+}
+
+function unfitInstance(value: object): TypeError {
+  return unfit(`an instance of ${value.constructor?.name || value.toString()}`);
 }
 
 function unfit(what: string): TypeError {

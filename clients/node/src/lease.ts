@@ -7,6 +7,7 @@ import type { Hold } from "./meter.js";
 import { type ReleaseOperation, sendRelease, warnOfFailedRelease } from "./release.js";
 import { storeResult } from "./result.js";
 import { isInMemory } from "./service.js";
+import { witnessStop } from "./stop-witness.js";
 import { type Watch, Watchdog } from "./watchdog.js";
 import { type Part, WatchdogGroup } from "./watchdog-group.js";
 
@@ -92,7 +93,9 @@ export class RenewedLease implements Lease {
     enumerable: true,
     configurable: true,
     get(this: RenewedLease): AbortSignal {
-      return this.#watchdog.signal;
+      const { signal } = this.#watchdog;
+      if (this.#releaseOperation === "leave") this.#hasSeenAbort ??= witnessStop(signal);
+      return signal;
     },
   };
   /** It is not enumerable, or a spread would throw. */
@@ -121,6 +124,8 @@ export class RenewedLease implements Lease {
   #succeedsAfterStop = false;
   #released = false;
   #lossReported = false;
+  /** Only set for a key of `once`, and only after its work has asked for the signal. */
+  #hasSeenAbort: (() => boolean) | undefined;
   /** The release by the client's `close`, until the holder has learnt of it. */
   #closing: Promise<LeaseLostError | undefined> | undefined;
   #unlist: (() => void) | undefined;
@@ -234,15 +239,18 @@ export class RenewedLease implements Lease {
     await this.run(work).finally(unlink);
   }
 
-  /** Stores the result of `once`, which frees its key. If the service records nothing, the key stays for its TTL. */
-  async keep<T>(value: T): Promise<Jsonified<T>> {
+  /**
+   * Stores the result of `once`, which frees its key. If the service records nothing, the key stays for its TTL. A loss
+   * matters only if the work has seen it, because the work may then have returned half done.
+   */
+  async keep<T>(value: T, terms: object): Promise<Jsonified<T>> {
+    if (this.#lossReported || this.#hasSeenAbort?.()) this.check();
     this.#watchdog.mute(); // a renewal that arrives after the result finds the key free
     this.#watchdog.onLoss = undefined;
+    const onLoss = (loss: FencepostError) => this.#hold?.end(reasonOf(loss));
+    const key = { endpoint: this.#endpoint, identity: this.#identity, watchdog: this.#watchdog, terms, onLoss };
     try {
-      return await storeResult({ endpoint: this.#endpoint, identity: this.#identity, watchdog: this.#watchdog }, value);
-    } catch (error) {
-      this.#hold?.end(reasonOf(error as FencepostError));
-      throw error;
+      return await storeResult(key, value);
     } finally {
       this.#hold?.end();
       this.#released = true;

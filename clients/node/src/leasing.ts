@@ -14,12 +14,12 @@ import type { Part } from "./watchdog-group.js";
 export class Leasing {
   readonly activities = new Activities();
   readonly nesting = new NestingCheck();
-  readonly #label: string;
+  /** How listings name the client. */
+  readonly label: string;
   #hasWarnedOfServiceDeath = false;
 
-  /** Listings name the client by `label`. */
   constructor(label: string) {
-    this.#label = label;
+    this.label = label;
   }
 
   /** Waits for a lease. Only a request for several locks has `names`. */
@@ -31,7 +31,7 @@ export class Leasing {
     extraTimeMs = 0,
     names?: readonly string[],
   ): Promise<T> {
-    const fields = Object.assign(toFields(others), { client: this.#label }, names && { names });
+    const fields = Object.assign(toFields(others), { client: this.label }, names && { names });
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.activities;
     const wait = acquire({ activities, endpoint, operation, fields, extraTimeMs, accept, discard }, waitMs, signal);

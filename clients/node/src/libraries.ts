@@ -53,7 +53,7 @@ export type TransactionOf<Db> =
               ? NonNullable<Tx>
               : Db;
 
-/** What `transactionLock` takes: a transaction of a supported library, or a function that sends statements in one. */
+/** What `transactionLock` and `transactionOnce` take: a transaction of a supported library, or a function that sends statements in one. */
 export type OpenTransaction =
   | PgConnection
   | DrizzleTransaction
@@ -70,20 +70,20 @@ const LIBRARIES: Library[] = [pg, drizzle, kysely, prisma, knex, typeorm, sequel
 const NAMES = "pg, Drizzle, Kysely, Prisma, Knex, TypeORM, Sequelize or postgres.js";
 const OTHERS = "for another library, see docs/languages/node-databases.md#other-libraries";
 
-export function adapterOf(db: unknown): Adapter {
+export function adapterOf(db: unknown, call: string): Adapter {
   if (hasMethods<DatabaseAdapter<unknown>>(db, "runTransaction")) return db;
   for (const library of LIBRARIES) {
     const adapter = library.adapterOf(db);
     if (adapter) return adapter;
   }
-  throw failure("invalid", `fenced needs the pool or database of ${NAMES}, on PostgreSQL; ${OTHERS}`);
+  throw failure("invalid", `${call} needs the pool or database of ${NAMES}, on PostgreSQL; ${OTHERS}`);
 }
 
-export function lockTargetOf(tx: unknown): LockTarget | Promise<LockTarget> {
+export function lockTargetOf(tx: unknown, call: string): LockTarget | Promise<LockTarget> {
   for (const library of LIBRARIES) {
     const target = library.lockTargetOf(tx);
     if (target) return target;
   }
   if (typeof tx === "function") return { send: tx as SendStatement, isOpen: false };
-  throw failure("invalid", `transactionLock needs a transaction of ${NAMES}, on PostgreSQL; ${OTHERS}`);
+  throw failure("invalid", `${call} needs a transaction of ${NAMES}, on PostgreSQL; ${OTHERS}`);
 }

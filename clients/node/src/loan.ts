@@ -1,6 +1,6 @@
 // Lends a fenced transaction to the work, and sees each of its statements before it is sent.
 
-import { type Admit, hasMethods } from "./adapter.js";
+import type { Admit } from "./adapter.js";
 import { type FencepostError, failure } from "./errors.js";
 
 const LEADING_COMMENTS = /^(\s*(--.*|\/\*[\s\S]*?\*\/))*/;
@@ -26,12 +26,7 @@ export class Loan {
     try {
       const result = await work();
       if (this.#refusal) throw this.#refusal;
-      if (!(Array.isArray(result) ? result : [result]).some(isUnexecuted)) return result;
-      throw failure(
-        "invalid",
-        "the work has returned a query instead of running it, so nothing was committed; await each query, and " +
-          "add .execute() if your library needs that",
-      );
+      return result;
     } catch (error) {
       const { cause, original, driverError } = Object(error); // where the libraries put it
       throw this.#refusal && [cause, original, driverError].includes(this.#refusal) ? this.#refusal : error;
@@ -64,17 +59,4 @@ export function atEndOfLoan(admit: Admit, cleanUp: () => void): void {
 
 export function workHasEnded(): FencepostError {
   return failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
-}
-
-/** The builders of Kysely and TypeORM don't run when they are awaited, and no library's lazy query does in an array. */
-function isUnexecuted(value: unknown): boolean {
-  if (hasMethods<PromiseLike<unknown>>(value, "then")) {
-    return (
-      "toSQL" in value || Object(value)[Symbol.toStringTag] === "PrismaPromise" || Object(value).executed === false
-    );
-  }
-  return (
-    hasMethods<{ execute(): unknown }>(value, "execute") &&
-    ("toOperationNode" in value || "getQueryAndParameters" in value)
-  );
 }

@@ -4,7 +4,8 @@
 
 import { setImmediate } from "node:timers/promises";
 import { warn } from "./errors.js";
-import { isGenerator, type Work } from "./work.js";
+import { finished } from "./unfinished.js";
+import type { Work } from "./work.js";
 
 /** A test that fakes the timers later does not replace this one. */
 const realImmediate = setImmediate;
@@ -19,7 +20,7 @@ export class NestingCheck {
   readonly #held = new Map<string, { frame: Frame; holders: number }>();
   #hasWarned = false;
 
-  /** Returns `work` in a form that counts as the holder of these locks while it runs. */
+  /** Returns `work` in a form that runs to its end, and counts as the holder of these locks until then. */
   holding<Held, T>(locks: readonly string[], work: Work<Held, T>): (held: Held) => Promise<T> {
     return async (held) => {
       const frame = this.#held.get(locks[0] as string)?.frame ?? newFrame();
@@ -28,11 +29,7 @@ export class NestingCheck {
         if (entry.holders++ === 0) this.#held.set(lock, entry);
       }
       try {
-        const result = await frame(() => work(held));
-        // An async function may have done all that needs the lock before it returned a generator.
-        if (isGenerator(result))
-          warn(`the work under ${locks[0]} has returned a generator, which runs without the lock`);
-        return result;
+        return await finished<T>(await frame(() => work(held)), held);
       } finally {
         for (const [lock, entry] of entries) {
           if (--entry.holders === 0) this.#held.delete(lock);
@@ -75,14 +72,14 @@ export class NestingCheck {
   }
 }
 
-function newFrame(): Frame {
+export function newFrame(): Frame {
   return async function underLock(work) {
     return await work();
   };
 }
 
 /** A stack trace shows only names. The frame has a name of its own just for this moment, so users' traces stay alike. */
-function isInStackTrace(frame: Frame): boolean {
+export function isInStackTrace(frame: Frame): boolean {
   const { name } = frame;
   const { stackTraceLimit } = Error;
   Object.defineProperty(frame, "name", { value: MARKER });

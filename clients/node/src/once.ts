@@ -1,10 +1,15 @@
+import { EnclosingWork } from "./enclosing-work.js";
 import { Endpoint } from "./endpoint.js";
+import { hasCode } from "./errors.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
-import { type Jsonified, parseExactly } from "./json.js";
+import type { Jsonified } from "./json.js";
 import { type Lease, RenewedLease } from "./lease.js";
 import type { Leasing } from "./leasing.js";
-import type { OnceOptions } from "./options.js";
+import { type OnceOptions, toFields } from "./options.js";
+import { otherForm, payloadJson } from "./payload.js";
+import { resultOf } from "./result.js";
 import { type Reply, STORE_TIMEOUT_MS, TIMEOUT_MS, type Transport } from "./transport.js";
+import { finished, refuseFunction } from "./unfinished.js";
 import type { Work } from "./work.js";
 
 /** Returns the stored result of `key`, or else runs `work` under the key's lease, and stores what it returns. */
@@ -12,14 +17,24 @@ export async function runOnce<T>(
   leasing: Leasing,
   transport: Transport,
   key: string,
-  options: OnceOptions,
+  { inTransaction, ...given }: OnceOptions,
   work: Work<Lease, T>,
 ): Promise<Jsonified<T>> {
-  const begun = await begin(leasing, transport, key, options).catch((error) =>
-    error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error),
-  );
-  if (!(begun instanceof RenewedLease)) return (parseExactly(begun.text) as { result: Jsonified<T> }).result;
-  const holder = leasing.nesting.holding([`once/${key}`], work);
+  // The work may change the payload's object, and a late result needs it as it was.
+  const options = { ...given, payload: payloadJson(given.payload) };
+  const around = inTransaction === true ? [] : EnclosingWork.running();
+  if (around.length > 0) await EnclosingWork.refuseOnce(around, options.signal);
+
+  const begun = await begin(leasing, transport, key, options)
+    .catch((error) => {
+      const payload = hasCode(error, "other-payload") ? otherForm(given.payload) : undefined;
+      return payload === undefined ? Promise.reject(error) : begin(leasing, transport, key, { ...options, payload });
+    })
+    .catch((error) => (error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error)));
+  if (!(begun instanceof RenewedLease)) return resultOf<T>(begun);
+
+  const terms = { ...toFields({ payload: options.payload, keepForMs: options.keepForMs }), client: leasing.label };
+  const holder = leasing.nesting.holding([`once/${key}`], () => runWork(begun, work, terms));
   // Only errors about the key or the store get an `httpStatus`, so the last `catch` must recognize that of the work.
   // The work may also pass on the loss of this lease, which is about the key.
   let errorOfWork: unknown;
@@ -28,7 +43,7 @@ export async function runOnce<T>(
     return throwWithoutHttpStatus(error);
   };
   return begun
-    .run(async () => begun.keep<T>(await holder(begun).catch(noteError)))
+    .run(async () => begun.keep<T>(await holder(undefined).catch(noteError), terms))
     .catch((error) => (error === errorOfWork ? Promise.reject(error) : throwWithHttpStatus(error)));
 }
 
@@ -44,4 +59,24 @@ async function begin(
   // Even a call that does not wait for the key waits for the store.
   const extraTimeMs = options.waitMs === 0 ? STORE_TIMEOUT_MS - TIMEOUT_MS : 0;
   return await leasing.acquire(endpoint, "begin", options, accept, extraTimeMs);
+}
+
+/** Work that has awaited something may have had its effect, so its key stays even if its result is refused. */
+async function runWork<T>(lease: RenewedLease, work: Work<Lease, T>, terms: object): Promise<T> {
+  let hasAwaited = false;
+  const returned = work(lease);
+  // If `returned` is already settled, the `await` below ends one step before this.
+  void Promise.resolve()
+    .then()
+    .then(() => {
+      hasAwaited = true;
+    });
+  const value = await returned;
+  try {
+    // An Observable gets no signal, because a pause of the process would then repeat it.
+    return finished<T>(refuseFunction(value));
+  } catch (refusal) {
+    if (hasAwaited) await lease.keep(value, terms);
+    throw refusal;
+  }
 }

@@ -1,6 +1,5 @@
 import type { Agent } from "node:http";
-import { failure, messageOf } from "./errors.js";
-import { throughJson } from "./json.js";
+import { failure } from "./errors.js";
 
 /** The options of `new Fencepost(url)`, which connects to a shared service. */
 export interface ClientOptions {
@@ -89,11 +88,16 @@ export interface OnceOptions extends AcquireOptions {
   /** How long to keep the result. After that, the same key runs the work again. The default is 24 hours. */
   keepForMs?: number | undefined;
   /**
-   * The contents of the request, as a string or any other JSON value of up to 256 KiB. If the key comes back with
+   * The contents of the request, as a string, bytes or any JSON value of up to 256 KiB. If the key comes back with
    * another payload, the call fails with the code `other-payload` instead of returning another request's result. The
-   * order of an object's keys doesn't matter, and `null` counts as no payload.
+   * order of an object's keys or a `Set`'s items doesn't matter, and `null` counts as no payload.
    */
   payload?: unknown;
+  /**
+   * Allows the call inside the work of `fenced` or `transactionOnce`. Set it only if this work writes nothing in that
+   * transaction, because its result stays after a rollback.
+   */
+  inTransaction?: boolean | undefined;
 }
 
 /** The options that `lead` and `schedule` have in common. */
@@ -212,18 +216,9 @@ export function toFields(options: object): object {
         `there is no option ${option}; check its spelling, and note that the options for times end in Ms, as in ttlMs and waitMs`,
       );
     if (value === undefined) continue;
-    fields[field] = option.endsWith("Ms") ? toSpan(value) : option === "payload" ? toPayload(value) : value;
+    fields[field] = option.endsWith("Ms") ? toSpan(value) : value;
   }
   return fields;
-}
-
-/** Two payloads that JSON had emptied would count as the same. */
-function toPayload(value: unknown): unknown {
-  try {
-    return throughJson(value);
-  } catch (error) {
-    throw failure("invalid", `the payload is not valid: ${messageOf(error)}`, error);
-  }
 }
 
 export function toSpan(milliseconds: number): string {

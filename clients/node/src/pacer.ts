@@ -1,6 +1,7 @@
 // Spreads a burst of HTTP requests out. Thousands at once would each open a connection, and a renewal would then wait
 // behind them all until its lease is lost (R1). A fixed limit on connections would not do, since waiters keep theirs.
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { Alarm } from "./alarm.js";
 import type { Exchange, RawResponse } from "./exchange.js";
 
@@ -23,11 +24,12 @@ export class Pacer {
     const { promise: response, resolve, reject } = Promise.withResolvers<RawResponse>();
     const { promise: untilSent, resolve: noteSent } = Promise.withResolvers<void>();
     let started: Exchange | undefined;
-    const begin = () => {
+    // Another caller's request makes the room, and tracing would count ours as that caller's.
+    const begin = AsyncLocalStorage.bind(() => {
       started = this.#count(start());
       noteSent();
       resolve(started.response);
-    };
+    });
     const drop = (reason: Error) => {
       this.#waiting.delete(begin);
       reject(reason);

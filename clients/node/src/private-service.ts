@@ -10,6 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { closed } from "./activities.js";
 import { failure, messageOf, warn } from "./errors.js";
 import { PrivateConnection } from "./private-connection.js";
+import { inSharedContext } from "./shared-context.js";
 
 /** The service gives up on its store earlier. This limit is for a program that hangs. */
 const START_TIMEOUT_MS = 60_000;
@@ -69,14 +70,14 @@ export class PrivateService {
 
   async connect(): Promise<PrivateConnection> {
     const socketPath = await this.start();
-    this.#connection = this.connection ?? new PrivateConnection(socketPath);
+    this.#connection = this.connection ?? inSharedContext(() => new PrivateConnection(socketPath));
     return this.#connection;
   }
 
   /** Starts the program unless it is running, and returns the path of its socket. */
   start(): Promise<string> {
     if (this.#hasEnded) return Promise.reject(closed());
-    this.#started ??= this.#start().catch((error) => {
+    this.#started ??= inSharedContext(() => this.#start()).catch((error) => {
       this.#retire();
       throw error;
     });

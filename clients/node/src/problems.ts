@@ -34,7 +34,7 @@ export function holderOf(party: Party): Holder {
 
 export function foreignReply(service: string, path: string, status: number): FencepostError {
   // A caller can repeat other calls after a proxy's timeout or rate limit, but the result of `once` would be lost.
-  const isTemporary = status >= 500 || ([408, 429].includes(status) && path.includes("/keep?"));
+  const isTemporary = status >= 500 || ([408, 429].includes(status) && /\/keep(-late)?\?/.test(path));
   const message = `the reply from ${service} has status ${status} and does not come from Fencepost`;
   return failure(isTemporary ? "unreachable" : "unexpected", `${message}; check the URL, the proxy and the service`);
 }

@@ -1,61 +1,91 @@
 // Stores the result of `once`. The work has returned, so nothing here may leave the key to the next caller.
 
 import type { Endpoint } from "./endpoint.js";
-import { hasCode, messageOf, UnavailableError, warn } from "./errors.js";
-import { type Jsonified, throughJson } from "./json.js";
+import { type FencepostError, failure, hasCode, messageOf, UnavailableError, warn } from "./errors.js";
+import { type Jsonified, parseExactly, resultToJson } from "./json.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import { STORE_TIMEOUT_MS } from "./transport.js";
+import { type Reply, STORE_TIMEOUT_MS } from "./transport.js";
 import type { Watch } from "./watchdog.js";
 
 const UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
+export const NOT_KEPT = "its result cannot be stored, so later calls fail with the code not-kept";
+/** How long a request is repeated if the lease is already over. After a pause, the connection may be gone too. */
+const LATE_MS = 5000;
 
 /** The lease under which the work ran. */
 interface HeldKey {
   endpoint: Endpoint;
   identity: object;
   watchdog: Watch;
+  /** The fields of `begin` that the service forgets when the lease ends. */
+  terms: object;
+  onLoss(loss: FencepostError): void;
 }
 
-/** Stores `value`, or else that the work is done. Returns what the worker gets. Throws only if the lease was lost. */
+/**
+ * Stores `value`, or else that the work is done. Returns what the worker gets, which is another worker's result if that
+ * came first. Throws only if the lease was lost, and the service takes no late result.
+ */
 export async function storeResult<T>(key: HeldKey, value: T): Promise<Jsonified<T>> {
   let result = value as Jsonified<T>;
+  let late: Reply | undefined;
   try {
-    result = throughJson(value);
-    await keep(key, { result });
+    result = JSON.parse(resultToJson(value));
+    late = await keep(key, { result });
   } catch (error) {
-    if (hasCode(error, "lost", "repeated")) throw error;
-    const consequence = await giveUpResult(key, error);
-    warn(`the work of ${key.endpoint.name} is done, but ${consequence}: ${messageOf(error)}`);
+    if (hasCode(error, "lost")) throw error;
+    const outcome = await giveUpResult(key, error);
+    if (typeof outcome !== "string") late = outcome;
+    else warn(`the work of ${key.endpoint.name} is done, but ${outcome}: ${messageOf(error)}`);
   }
-  return result;
+  return late ? resultOf<T>(late) : result;
 }
 
-/** Records the work as done without its result. Returns what later calls will find, as text for the warning. */
-async function giveUpResult(key: HeldKey, cause: unknown): Promise<string> {
+export function resultOf<T>(reply: Reply): Jsonified<T> {
+  return (parseExactly(reply.text) as { result: Jsonified<T> }).result;
+}
+
+/** Records the work as done without its result. Returns a result that is already there, or else text for the warning. */
+async function giveUpResult(key: HeldKey, cause: unknown): Promise<Reply | string> {
   // The service has already tried to record the work without its result, if that could help.
   if (hasCode(cause, "unavailable")) return UNCONFIRMED;
   try {
-    await keep(key, { without_result: true });
+    return (await keep(key, { without_result: true })) ?? NOT_KEPT;
   } catch (error) {
-    // If the first request failed in an outage, these codes prove no loss: the lease may have ended after the work,
-    // and the stored result may be our own.
-    if (hasCode(error, "lost", "repeated") && !(cause instanceof UnavailableError)) throw error;
+    // If the first request failed in an outage, this proves no loss: the lease may have ended after the work, and the
+    // stored result may be our own.
+    if (hasCode(error, "lost") && !(cause instanceof UnavailableError)) throw error;
     // With these codes, the service has refused the result, but has recorded that the work is done.
-    const isMarked = hasCode(error, "too-large", "not-kept");
-    if (!isMarked) return UNCONFIRMED;
+    return hasCode(error, "too-large", "not-kept") ? NOT_KEPT : UNCONFIRMED;
   }
-  return "its result cannot be stored, so later calls fail with the code not-kept";
+}
+
+/** If the lease has ended, it returns the reply with the result that was stored first. */
+async function keep(key: HeldKey, fields: object): Promise<Reply | undefined> {
+  try {
+    await send(key, "keep", { ...key.identity, ...fields });
+    return undefined;
+  } catch (error) {
+    if (!hasCode(error, "lost", "repeated")) throw error;
+    key.onLoss(error as FencepostError);
+  }
+  return await send(key, "keep-late", { ...key.terms, ...fields }).catch((error) => {
+    // A service of 0.2.0 doesn't know the operation.
+    if (!hasCode(error, "other-payload", "not-found")) throw error;
+    const problem = `the lease of ${key.endpoint.name} is lost, and its work is done, but the result was not stored`;
+    throw failure("lost", `${problem}: ${messageOf(error)}`, error);
+  });
 }
 
 /** Repeats the request for the time that the lease has now. Renewals add none: a proxy may cut only this request. */
-async function keep({ endpoint, identity, watchdog }: HeldKey, fields: object): Promise<unknown> {
+async function send({ endpoint, watchdog }: HeldKey, operation: "keep" | "keep-late", fields: object): Promise<Reply> {
   const began = new Stopwatch();
-  const limitMs = watchdog.remainingMs;
+  const limitMs = watchdog.remainingMs || LATE_MS;
   const timeoutMs = STORE_TIMEOUT_MS;
   let hasWarned = false;
   for (;;) {
     try {
-      return await endpoint.failOver(() => endpoint.post("keep", { ...identity, ...fields }, { timeoutMs }));
+      return await endpoint.failOver(() => endpoint.post(operation, fields, { timeoutMs }));
     } catch (error) {
       if (!(error instanceof UnavailableError && began.elapsedMs < limitMs) || watchdog.hasGivenUp) throw error;
       if (error.code === "unavailable" && !hasWarned) {

@@ -2,7 +2,7 @@
 // exclude each other, and never deadlock.
 
 import { createHash } from "node:crypto";
-import { firstRow, outsideTransaction, type SendStatement } from "./adapter.js";
+import { firstRow, type LockTarget, outsideTransaction, type SendStatement } from "./adapter.js";
 import { BusyError, failure, invalidName } from "./errors.js";
 import { lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { settingsOf, toSpan } from "./options.js";
@@ -81,10 +81,27 @@ export async function transactionLock(
   const { waitMs = Infinity, namespace = "fencepost", signal } = settings;
   if (waitMs !== Infinity) toSpan(waitMs);
   const locks = byKey(checked("namespace", namespace), typeof names === "string" ? [names] : names);
-  const { send, isOpen, takesScripts, timeoutMs } = await lockTargetOf(transaction);
+  const target = await lockTargetOf(transaction, "transactionLock");
+  if (target.cacheFix) {
+    const problem =
+      "this transaction answers all reads from a cache, which would hide the writes of the lock's last holder";
+    throw failure("invalid", `${problem}, so no lock was taken; ${target.cacheFix}, or use fenced`);
+  }
 
+  const busy = await waitForKeys(target, [...locks.keys()], waitMs, signal);
+  if (busy === undefined) return;
+  const lock = locks.get(busy) as string;
+  throw new BusyError("busy", `another transaction holds ${lock}, so this call has taken no lock`, { lock });
+}
+
+/** Takes the advisory locks with these keys, or else none, and then returns the key that was busy. */
+export async function waitForKeys(
+  { send, isOpen, takesScripts, timeoutMs }: LockTarget,
+  keys: string[],
+  waitMs: number,
+  signal: AbortSignal | undefined,
+): Promise<string | undefined> {
   const began = new Stopwatch();
-  const keys = [...locks.keys()];
   const sliceMs = timeoutMs === undefined ? SHORT_WAIT_MS : Math.floor(timeoutMs / 2);
   const longestMs = Math.min(sliceMs, signal ? CANCELLABLE_WAIT_MS : LONGEST_WAIT_MS);
   signal?.throwIfAborted();
@@ -92,7 +109,7 @@ export async function transactionLock(
   // transaction, so the server must agree that one is open. If it has a doubt, the rounds below settle that.
   const attempt = LOCK_TRY.replace("$1", isOpen && keys.length === 1 ? `'${keys[0]}'` : "NULL");
   const [first, id, mayBeOutside] = await ask(send, `${attempt}, (${IS_OUTSIDE}) AS may_be_outside`);
-  if (first === "taken" && mayBeOutside === false) return;
+  if (first === "taken" && mayBeOutside === false) return undefined;
 
   for (let round = 0; ; round++) {
     const [answer] = await TURNS.take(id, async (earlier) => {
@@ -107,13 +124,10 @@ export async function transactionLock(
       for (const text of isOpen && takesScripts ? [steps.join("; ")] : steps) await send(text);
       return await ask(send, LOCK_ANSWER.replace("$1", `'{${keys}}'`));
     });
-    if (answer === "taken") return;
+    if (answer === "taken") return undefined;
     signal?.throwIfAborted();
     // After the answer 'later', the call may have its locks without knowing it, so it must not give up.
-    const lock = locks.get(answer);
-    if (lock !== undefined && began.elapsedMs >= waitMs) {
-      throw new BusyError("busy", `another transaction holds ${lock}, so this call has taken no lock`, { lock });
-    }
+    if (keys.includes(answer) && began.elapsedMs >= waitMs) return answer;
   }
 }
 
@@ -139,7 +153,7 @@ function byKey(namespace: string, names: Iterable<string>): Map<string, string> 
   return new Map(locks.map(({ name, key }) => [`${key}`, name]));
 }
 
-function checked(what: string, name: string): string {
+export function checked(what: string, name: string): string {
   if (typeof name === "string" && name && Buffer.byteLength(name) <= MAX_NAME_BYTES && !INVISIBLE.test(name))
     return name;
   throw invalidName(

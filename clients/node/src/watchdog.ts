@@ -1,3 +1,4 @@
+import { AsyncResource } from "node:async_hooks";
 import { Alarm } from "./alarm.js";
 import type { Endpoint } from "./endpoint.js";
 import { FencepostError, LeaseLostError, markCausedByClose, messageOf } from "./errors.js";
@@ -28,6 +29,8 @@ export class Watchdog {
   readonly #identity: object;
   readonly #noticeMs: number;
   readonly #endsWithService: boolean;
+  /** The signal's listeners belong to the holder, whereas a shared timer or another caller causes the abort. */
+  readonly #context = new AsyncResource("FencepostLease");
   /** Created at its first use, because most leases are released before. */
   #renewal: Renewal | undefined;
   /** Created at its first use, because most work never reads the signal. */
@@ -90,7 +93,7 @@ export class Watchdog {
   /** Aborts the signal, which tells the holder to stop. The renewals go on, because its work may take a while to end. */
   abort(reason: unknown): void {
     this.#aborter ??= new AbortController();
-    this.#aborter.abort(reason);
+    this.#context.runInAsyncScope(this.#aborter.abort, this.#aborter, reason);
   }
 
   /** Returns the loss, if any. It reads the clocks, since no timer has run yet just after a pause. */

@@ -1,9 +1,13 @@
 import { types } from "node:util";
 import { failure } from "./errors.js";
 import { optionsOf } from "./options.js";
+import type { Observable } from "./unfinished.js";
 
 /** The function that you pass to a call such as `withLock`. It gets the lease, and the lock is held until it ends. */
-export type Work<Held, T> = (held: Held) => T | PromiseLike<T>;
+export type Work<Held, T> = (held: Held) => Returned<T>;
+
+/** What work can return: its result, or a promise or an Observable of it. */
+export type Returned<T> = T | Observable<T> | PromiseLike<T | Observable<T>>;
 
 /**
  * The last argument of a call without options: the work. The rest of this type lets a subclass or a test double have
@@ -19,7 +23,7 @@ export function optionsAndWork<Options extends object, Held, T>(
   second: Work<Held, T> | undefined,
 ): [Options, Work<Held, T>] {
   const work = workOf(first, second);
-  return [optionsOf(second ? first : undefined), withoutGenerator(work)];
+  return [optionsOf(second ? first : undefined), work];
 }
 
 /** Returns the work of such a call, which comes first if there are no options. */
@@ -37,19 +41,4 @@ export function refuseWork(call: string, advice: string, ...given: unknown[]): v
   if (given.some((each) => typeof each === "function")) {
     throw failure("invalid", `${call} runs no function, so it has taken no lock; ${advice}`);
   }
-}
-
-/** Refuses an ordinary function when it has only created a generator. */
-export function withoutGenerator<Held, T>(work: Work<Held, T>): Work<Held, T> {
-  return (held) => {
-    const result = work(held);
-    if (isGenerator(result)) throw failure("invalid", GENERATOR);
-    return result;
-  };
-}
-
-/** Also recognizes those that TypeScript and Babel emulate. */
-export function isGenerator(value: unknown): boolean {
-  const methods = value as Partial<Generator> | undefined;
-  return typeof methods?.next === "function" && typeof methods.throw === "function";
 }

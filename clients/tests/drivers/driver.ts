@@ -1,7 +1,7 @@
 // Makes the calls of ../src/protocol.ts with the installed package.
 
 import assert from "node:assert/strict";
-import { EventEmitter, on } from "node:events";
+import { EventEmitter, on, once } from "node:events";
 import { readFileSync } from "node:fs";
 import { Agent } from "node:https";
 import { createInterface } from "node:readline";
@@ -63,6 +63,11 @@ async function call(id: number, start: Start, report: Report): Promise<string> {
       return locks.once(name, options, work);
     case "onceInOnce":
       return locks.once("outer", options, () => locks.once(name, options, work));
+    case "unstoppable":
+      return locks.once(name, options, async () => {
+        report("held");
+        return (await once(steps, `${id}`))[0].result as string;
+      });
     case "unconvertible": {
       let value: unknown;
       const result = await locks.once(name, options, async (lease) => (value = unconvertible(await work(lease))));
@@ -123,7 +128,7 @@ async function followSteps(id: number, lease: Held, report: Report): Promise<str
 function unconvertible(kind: string): unknown {
   const cycle: unknown[] = [];
   cycle.push(cycle);
-  return { cycle, number: 1n, class: { toJSON: () => JSON.parse("") } }[kind];
+  return { cycle, number: NaN, class: { toJSON: () => JSON.parse("") } }[kind];
 }
 
 async function crowd(locks: Fencepost, { name, options }: Start): Promise<number> {

@@ -1,12 +1,20 @@
 // The types of the calls that take work. The type check is the test.
 
 import { drizzle } from "drizzle-orm/node-postgres";
-import { Fencepost, type Lease, type LockOptions, type TransactionOf, transactionLock } from "fencepost";
+import {
+  Fencepost,
+  type Lease,
+  type LockOptions,
+  type TransactionOf,
+  transactionLock,
+  transactionOnce,
+} from "fencepost";
 import type { Knex } from "knex";
 import type { Kysely, Transaction } from "kysely";
 import type pg from "pg";
 import type { ITask } from "pg-promise";
 import type postgres from "postgres";
+import { of, Subject } from "rxjs";
 import type { Sequelize, Transaction as SequelizeTransaction } from "sequelize";
 import type { DataSource, EntityManager } from "typeorm";
 import type { PrismaClient } from "./generated/prisma/client.js";
@@ -48,9 +56,26 @@ export async function notStored(locks: Fencepost): Promise<unknown[]> {
   const message: string = error.message;
   // @ts-expect-error: nor a set
   const size: number = seen.size;
-  // @ts-expect-error: nor a bigint
-  const digits: bigint = id;
+  const digits: string = id;
   return [status, message, size, digits];
+}
+
+export async function checkResults(locks: Fencepost, pool: pg.Pool, sql: postgres.TransactionSql): Promise<true[]> {
+  const emitted = await locks.once("a", async () => of(new Date()));
+  const underLock = await locks.withLock("a", () => of(1));
+  const subject = await locks.withLock<Subject<number>>("a", () => new Subject<number>());
+  const lists = await locks.withLock("a", async () => [new Set([1])]);
+  const rows = await drizzle(pool).transaction((tx) => transactionOnce(tx, "a", (tx) => tx.select().from(orders)));
+  const count = await transactionOnce(sql, "a", { waitMs: 0 }, async (sql) => (await sql`SELECT`).length);
+  const same: [
+    Same<typeof emitted, string>,
+    Same<typeof underLock, number>,
+    Same<typeof subject, Subject<number>>,
+    Same<typeof lists, Set<number>[]>,
+    Same<typeof rows, { id: number; total: number; fence: string }[]>,
+    Same<typeof count, number>,
+  ] = [true, true, true, true, true, true];
+  return same;
 }
 
 export function withoutOptions(locks: Fencepost): Promise<bigint> {

@@ -5,9 +5,18 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import type { TestContext } from "node:test";
-import { type BusyError, Fencepost, FencepostError, type Several, transactionLock } from "fencepost";
+import {
+  type BusyError,
+  createOnceTable,
+  Fencepost,
+  FencepostError,
+  type Several,
+  transactionLock,
+  transactionOnce,
+} from "fencepost";
 import type pg from "pg";
-import { connect, type LibraryName } from "./libraries.js";
+import { connect, inTransaction, type LibraryName, poolOf } from "./libraries.js";
+import type { Form, Nesting, OnceCall, OnceTransaction } from "./once-cases.js";
 import type { Target } from "./protocol.js";
 import { eventually } from "./servers.js";
 
@@ -17,6 +26,7 @@ export interface Step {
   other?: string;
   end_lease?: string;
   throw?: boolean;
+  stall?: boolean;
 }
 
 export interface FencedCase {
@@ -51,19 +61,26 @@ export interface Stage {
   onLoss(): void;
 }
 
-/** How a call has ended. The code is that of our error, or else `committed`, `taken`, `thrown` or `database`. */
+/** How a call has ended. The code is that of our error, or else `committed`, `taken`, `returned`, `thrown` or `database`. */
 export interface Ending {
   code: string;
   type?: string;
   message?: string;
   lock?: string;
   held?: string[];
+  result?: unknown;
+  httpStatus?: number | undefined;
 }
 
 export interface Caller {
   fenced(given: FencedCase, stage: Stage): Promise<Ending>;
   /** Afterwards it runs the query `held` on the same connection. */
   lock(given: LockCase, held: string): Promise<Ending>;
+  createOnceTable(): Promise<unknown>;
+  /** Runs the transaction, and returns how its calls have ended, each inner call before the one around it. Letters are `x`. */
+  once(given: OnceTransaction): Promise<Ending[]>;
+  /** Makes the outer call with the event and then without it, and returns both endings. It takes the steps `other` and `stall`. */
+  nest(given: Nesting, stage: Stage): Promise<Ending[]>;
 }
 
 const OWN_ERROR = new Error("the work has failed");
@@ -104,13 +121,78 @@ export async function nodeCaller(test: TestContext, name: LibraryName, service: 
       };
       return begin ? transaction(call) : call(db);
     },
+
+    createOnceTable: () => createOnceTable(db),
+
+    async once({ calls, isolation, rollback, autocommit }) {
+      const endings: Ending[] = [];
+      const call = async (on: unknown, { key, payload, wait_ms, table, work, ...given }: OnceCall) => {
+        const target = lockable(on);
+        const run = async (own: unknown) => {
+          const tx = own === target ? on : own;
+          for (const step of work) {
+            if (step.sql) await send(tx, step.sql);
+            else if (step.swallow) await assert.rejects(send(tx, step.swallow));
+            else if (step.call) await call(tx, step.call);
+            else throw OWN_ERROR;
+          }
+          return given.returns ?? "x".repeat(given.returns_letters ?? 0);
+        };
+        endings.push(
+          await transactionOnce(target, key, { payload, waitMs: wait_ms, table }, run).then(returned, endingOf),
+        );
+      };
+      const callAll = async (tx: unknown) => {
+        if (isolation) await send(tx, `SET TRANSACTION ISOLATION LEVEL ${isolation}`);
+        for (const each of calls) await call(tx, each);
+        if (rollback) throw OWN_ERROR;
+      };
+      await (autocommit ? callAll(db) : transaction(callAll)).catch((error) => assert.equal(error, OWN_ERROR));
+      return endings;
+    },
+
+    async nest(given, stage) {
+      const pool = poolOf(url, { max: 2 });
+      return await nest(locks, pool, given, stage).finally(() => pool.end());
+    },
   };
+}
+
+async function nest(locks: Fencepost, pool: pg.Pool, given: Nesting, stage: Stage): Promise<Ending[]> {
+  /** The work gets the nearest transaction. */
+  type Work = (tx: pg.PoolClient | undefined) => Promise<number>;
+  const call = (form: Form, name: string, id: number, ttlMs: number, tx: pg.PoolClient | undefined, work: Work) => {
+    if (form === "lock") return locks.withLock(name, { ttlMs }, () => work(tx));
+    if (form === "once") return locks.once(name, { ttlMs }, () => work(tx));
+    if (form === "leader") return locks.withLeadership(name, { ttlMs }, () => work(tx));
+    if (form === "fenced") return locks.fenced(pool, { lock: name, table: "accounts", key: { id } }, { ttlMs }, work);
+    return tx ? transactionOnce(tx, name, work) : inTransaction(pool, (own) => transactionOnce(own, name, work));
+  };
+  let runs = 0;
+  const count: Work = async (tx) => {
+    const insert = `INSERT INTO ledger VALUES (${++runs})`;
+    await (tx ? tx.query(insert) : stage.take({ other: insert }));
+    return runs;
+  };
+  const attempt = (event: Nesting["event"]) =>
+    call(given.outer, given.outerName, 1, stage.ttlMs, undefined, async (tx) => {
+      const number = await call(given.inner, given.innerName, 2, 30_000, tx, count);
+      if (event === "rollback") throw OWN_ERROR;
+      if (event === "stall") await stage.take({ stall: true });
+      return number;
+    }).then(returned, endingOf);
+  return [await attempt(given.event), await attempt("none")];
+}
+
+function returned(result: unknown): Ending {
+  return { code: "returned", result };
 }
 
 function endingOf(error: Error): Ending {
   if (error instanceof assert.AssertionError || error instanceof TypeError) throw error;
   const code = error instanceof FencepostError ? error.code : error === OWN_ERROR ? "thrown" : "database";
-  return { code, type: error.name, message: error.message, lock: (error as BusyError).lock };
+  const { lock, httpStatus } = error as BusyError;
+  return { code, type: error.name, message: error.message, lock, httpStatus };
 }
 
 /** Lets ../drivers/DatabaseCaller.java make the calls. */
@@ -124,7 +206,7 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
   });
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
 
-  const call = async (request: object, stage?: Stage): Promise<Ending> => {
+  const call = async (request: object, stage?: Stage): Promise<Ending & { endings: Ending[] }> => {
     child.stdin.write(`${JSON.stringify(request)}\n`);
     for (;;) {
       const { value } = await lines.next();
@@ -137,5 +219,8 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
   return {
     fenced: (given, stage) => call({ ...given, ttlMs: stage.ttlMs }, stage),
     lock: (given, held) => call({ ...given, held }),
+    createOnceTable: async () => assert.equal((await call({ createOnceTable: true })).code, "created"),
+    once: async (given) => (await call(given)).endings,
+    nest: async (given, stage) => (await call({ ...given, ttlMs: stage.ttlMs }, stage)).endings,
   };
 }

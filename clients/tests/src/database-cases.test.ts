@@ -16,6 +16,7 @@ import {
   nodeCaller,
 } from "./database-callers.js";
 import { LIBRARY_NAMES } from "./libraries.js";
+import { runNestingCases, runOnceCases } from "./once-cases.js";
 import type { Target } from "./protocol.js";
 import { ask, eventually, type Server, Servers, who } from "./servers.js";
 
@@ -83,6 +84,8 @@ async function runCases(
     assert.deepEqual(found, [given.outcome, given.busy, given.held], `${given.name}: ${JSON.stringify(ending)}`);
   }
   await waitForTransactionLock(world);
+  await runOnceCases(caller, other);
+  if (/with (pg|JDBC on \w+ threads)$/.test(test.name)) await runNestingCases(caller, service, other);
 }
 
 interface World {

@@ -7,7 +7,7 @@ import { type Call, Driver } from "./driver.js";
 import type { Options, Target } from "./protocol.js";
 import { atFirst, type Fault, relay } from "./relay.js";
 import { outcomes } from "./schedules.js";
-import { ask, eventually, who } from "./servers.js";
+import { ask, eventually, pause, who } from "./servers.js";
 
 const cron = "* * * * * *";
 const ttlMs = 6000;
@@ -76,13 +76,39 @@ export const ENDINGS: Cases = {
     }
   },
 
-  async "once reports a lost lease whatever the result is, and the work runs again"({ client, service }) {
-    for (const result of ["short", "x".repeat(300_000)]) {
-      const call = await begin(client, service, "a");
+  async "once runs work again that has returned after it saw a stop"({ client, service }) {
+    for (const result of ["half", "x".repeat(300_000)]) {
+      const call = await begin(client, service, "a", { ttlMs });
       await ask(service, "/break", "once/a", {});
-      await call.end(result).expectError("LeaseLost");
+      await call.expect("lost");
+      assert.equal((await call.end(result).expectError("LeaseLost")).httpStatus, 503);
     }
     await (await begin(client, service, "a")).finish();
+  },
+
+  async "once keeps the result of work that was paused beyond its TTL, unless another came first"(world) {
+    const { client, service } = world;
+    using paused = new Driver(client.language);
+    const start = async (key: string) => {
+      const call = paused.start("unstoppable", service, key, { ttlMs });
+      await call.expect("held");
+      return call;
+    };
+    const [alone, overtaken, long] = await Promise.all([start("alone"), start("overtaken"), start("long")]);
+    await pause(paused.process);
+    await (await begin(client, service, "overtaken", { waitMs: 60_000 })).finish("first");
+    for (const key of ["alone", "long"]) {
+      await eventually(async () => (await who(service, `once/${key}`)).holders.length === 0);
+    }
+    paused.process.kill("SIGCONT");
+
+    await alone.finish("late");
+    assert.equal((await overtaken.end("late").expect("returned")).result, "first");
+    await long.finish("x".repeat(300_000));
+    for (const [key, result] of Object.entries({ alone: "late", overtaken: "first" })) {
+      assert.equal((await client.start("once", service, key).expect("returned")).result, result);
+    }
+    await expectNotKept(paused, service, "long");
   },
 
   async "work that throws something other than an error frees its lock, and runs again"({ client, service }) {

@@ -125,6 +125,21 @@ export function poolOf(url: string, settings: pg.PoolConfig): pg.Pool {
     .on("connect", (client) => client.on("error", () => {}));
 }
 
+export async function inTransaction<T>(pool: pg.Pool, body: (client: pg.PoolClient) => Promise<T>): Promise<T> {
+  const client = await pool.connect();
+  await client.query("BEGIN");
+  try {
+    const result = await body(client);
+    await client.query("COMMIT");
+    return result;
+  } catch (error) {
+    await client.query("ROLLBACK");
+    throw error;
+  } finally {
+    client.release();
+  }
+}
+
 /** Sequelize reads no user from a URL's parameters. */
 export function withUserFirst(url: string): string {
   return url.replace(/\/\/(.*)\?user=(\w+)/, "//$2@$1");
@@ -139,11 +154,7 @@ function onPg(pool: pg.Pool): Parts {
   return {
     db: pool,
     send: async (handle, text) => (await (handle as pg.PoolClient).query(text)).rows,
-    async transaction(body) {
-      const client = await pool.connect();
-      await client.query("BEGIN");
-      return body(client).finally(() => client.query("ROLLBACK").then(() => client.release()));
-    },
+    transaction: (body) => inTransaction(pool, body),
     close: () => pool.end(),
   };
 }

@@ -42,6 +42,25 @@ describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
     }
   });
 
+  it("package: no process keeps the password of the command's store", async (test) => {
+    const { url } = await new Servers(test).redis();
+    await run("redis-cli", ["-u", url, "config", "set", "requirepass", "tulip77"]);
+    const store = url.replace("//", "//:tulip77@");
+    const list = await output(
+      "node_modules/.bin/fencepost",
+      "--store",
+      store,
+      "run",
+      "a",
+      "--",
+      "pgrep",
+      "-af",
+      "fencepost",
+    );
+    assert.match(list, /run a -- pgrep/);
+    assert.doesNotMatch(list, /tulip77/);
+  });
+
   it("package: CommonJS loads it, and gets the same classes as an ES module", async () => {
     const same = `import("fencepost").then((module) => console.log(name, module.Fencepost === Fencepost))`;
     const program = write("required.cjs", `${REQUIRE} ${LOCK}.then((name) => ${same});`);

@@ -39,6 +39,7 @@ export interface Target {
  * `unconvertible` is `once`, where `result` names a value without JSON. `nested` takes a lock inside itself,
  * and `fence` returns the fence of a lock. `stacked` takes the locks of its names, which spaces separate, each inside
  * the one before, and works inside the last. The name "linger" makes a block go on for 3 s after the next one.
+ * `unstoppable` is `once` with work that never looks at its lease, its signal or an interrupt, and only takes the step `return`.
  * `onceInOnce` calls `once` inside the work of the key "outer". `crowd` holds another lock while 200 callers ask twice
  * for a busy one and a further caller uses a free one. It returns the longest wait of the crowd, in milliseconds.
  */
@@ -50,6 +51,7 @@ export interface Start extends Target {
     | "campaign"
     | "once"
     | "onceInOnce"
+    | "unstoppable"
     | "unconvertible"
     | "nested"
     | "stacked"

@@ -4,6 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
 import { Fencepost } from "fencepost";
+import { of } from "rxjs";
 import { ask, Servers } from "./servers.js";
 
 class Row {
@@ -15,6 +16,9 @@ class Account extends Row {
   get balance(): number {
     return 12;
   }
+  get owner(): string {
+    throw new Error("not loaded");
+  }
 }
 
 describe("values in Node", { timeout: 180_000 }, () => {
@@ -25,10 +29,10 @@ describe("values in Node", { timeout: 180_000 }, () => {
   after(() => locks.close());
 
   it("values: once neither stores nor changes what JSON cannot hold, and refuses it as a payload", async () => {
-    const collections = [new Map([[1, 2]]), new Set([1]), new Uint8Array(1), /a/, Promise.resolve(), Symbol()];
-    const instances = [new Error("declined"), new Response("paid"), new Account(), new (class Declined {})()];
-    const values = [...collections, ...instances, NaN, -Infinity, new Date(NaN), 1n];
-    for (const [index, value] of [...values, ...values.map((value) => ({ in: [value] })), String].entries()) {
+    const collections = [new Map([[1, 2]]), new Float64Array(1), /a/, Promise.resolve(), Symbol()];
+    const instances = [new Error("declined"), new Response("paid"), new (class Declined {})()];
+    const values = [...collections, ...instances, NaN, -Infinity, new Date(NaN)];
+    for (const [index, value] of [...values, ...values.map((value) => ({ in: [value] }))].entries()) {
       if (value instanceof Promise) continue; // the call awaits it
       assert.equal(await locks.once(`unfit/${index}`, () => value), value);
       await assert.rejects(locks.once(`unfit/${index}`, assert.fail as never), { code: "not-kept" });
@@ -36,10 +40,23 @@ describe("values in Node", { timeout: 180_000 }, () => {
     }
   });
 
+  it("values: what only one of results and payloads can hold is not kept, or is refused", async () => {
+    class Task {
+      run = () => {};
+    }
+    for (const [index, value] of [new Set([1]), new Task(), { later: of(1) }].entries()) {
+      assert.equal(await locks.once(`results/${index}`, () => value), value);
+      await assert.rejects(locks.once(`results/${index}`, String), { code: "not-kept" });
+    }
+    for (const payload of [1n, new Account(), String]) {
+      await assert.rejects(locks.once("a", { payload }, String), { code: "invalid", message: /cannot hold/ });
+    }
+  });
+
   it("values: once gives every caller the same data, in the order of its keys", async () => {
     const numbers = [2 ** 60, 0.1 + 0.2, 1e21, -5e-324, 2 ** -44, 0];
-    const result = { z: new Date(0), row: new Row(), numbers, text: '"\\1.00000000000000000001', none: undefined };
-    const expected = { z: "1970-01-01T00:00:00.000Z", row: { id: 7 }, numbers, text: result.text };
+    const result = { z: new Date(0), row: new Account(), numbers, text: '"\\1.00000000000000000001', none: undefined };
+    const expected = { z: "1970-01-01T00:00:00.000Z", row: { id: 7, balance: 12 }, numbers, text: result.text };
     for (const _ of [1, 2]) {
       assert.deepEqual(Object.entries(await locks.once("plain", () => result)), Object.entries(expected));
     }
@@ -67,10 +84,6 @@ describe("values in Node", { timeout: 180_000 }, () => {
       await assert.rejects(locks.once("rows", { waitMs: 0 }, work), { code: "invalid", message: /generator/ });
     }
     await assert.rejects(locks.schedule("rows", { cron: "@daily" }, rows), { message: /generator/ });
-
-    // This work has run, so it is not repeated.
-    await locks.once("rows", async () => rows());
-    await assert.rejects(locks.once("rows", String), { code: "not-kept" });
   });
 
   it("values: an unknown option is refused, and no error shows a value", async () => {

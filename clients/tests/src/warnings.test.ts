@@ -80,8 +80,22 @@ describe("warnings in Node", { concurrency: 2, timeout: 180_000 }, () => {
     assert.equal(await warningsOf(code), "granted\n");
   });
 
-  it("warning: async work returns a generator", async () => {
-    const code = `await locks.withLock("a", async () => (function* () {})()); await sleep(1);`;
-    assert.match(await warningsOf(code), /generator, which runs without the lock/);
-  });
+  for (const call of [
+    `locks.lead("a", { signal }, () => sleep(1e6, 0, { signal }))`,
+    `locks.schedule("a", { cron: "@daily", signal }, String)`,
+  ]) {
+    const name = /lead|schedule/.exec(call)?.[0];
+    it(`warning: ${name} on memory: in production`, async () => {
+      const code = `process.env.NODE_ENV = "production"; setTimeout(() => warned.abort(), 1000); await ${call}`;
+      assert.match(await warningsOf(code), /^\w+ was called for a on a memory: store, .*\n$/);
+    });
+
+    it(`warning: a second ${name} for one name, unless the first has been stopped`, async () => {
+      const start = (signal: string) => `((signal) => ${call})(${signal})`;
+      const second = `setTimeout(() => warned.abort(), 1000); await ${call}`;
+      assert.match(await warningsOf(`${call}; ${second}`), /^\w+ was called for a while an earlier call/);
+      const reload = `const old = new AbortController(); ${start("old.signal")}; old.abort(); ${call.replace('"a"', '"b"')};`;
+      assert.equal(await warningsOf(`${reload} ${second}`), "");
+    });
+  }
 });

@@ -2,7 +2,7 @@
 // connection. Its own `transaction` on `pg` leaks the connection if BEGIN fails, takes a COMMIT that has rolled back for
 // a success, and lets a broken connection end the process.
 
-import { cachesAllQueries, hasMethods, type Library, type RunTransaction } from "../adapter.js";
+import { hasMethods, type Library, type LockTarget, type RunTransaction } from "../adapter.js";
 import { messageOf, warn } from "../errors.js";
 import { pg } from "./pg.js";
 import { postgresJs } from "./postgres-js.js";
@@ -15,7 +15,7 @@ export interface DrizzleTransaction {
 
 interface Drizzle {
   readonly _?: { session?: Session };
-  transaction: unknown;
+  transaction<T>(body: (tx: unknown) => Promise<T>): Promise<T>;
   execute(text: string): Promise<unknown[] | { rows: unknown[] }>;
 }
 
@@ -46,12 +46,16 @@ export const drizzle: Library = {
   lockTargetOf(tx) {
     const session = sessionOf(tx);
     if (!session) return undefined;
-    if (session.options?.cache?.strategy() === "all") throw cachesAllQueries("set the cache's `global` to false");
+    const cacheFix = session.options?.cache?.strategy() === "all" ? "set the cache's `global` to false" : undefined;
     const send = async (text: string) => {
       const result = await (tx as Drizzle).execute(text);
       return Array.isArray(result) ? result : result.rows;
     };
-    return pg.lockTargetOf(session.client) ?? postgresJs.lockTargetOf(session.client) ?? { send, isOpen: false };
+    const target = (pg.lockTargetOf(session.client) ?? postgresJs.lockTargetOf(session.client)) as
+      | LockTarget
+      | undefined;
+    const nest: LockTarget["nest"] = target?.nest && ((body) => (tx as Drizzle).transaction(body));
+    return { send, isOpen: false, ...target, cacheFix, nest };
   },
 };
 

@@ -28,6 +28,8 @@ export interface PgConnection {
 
 export interface PgClient extends PgConnection, EventEmitter {
   readonly connectionParameters?: { query_timeout?: unknown };
+  /** `pg-native` has none. */
+  readonly connection?: EventEmitter;
   readonly readyForQuery?: boolean;
   readonly pipeline?: boolean;
   getTransactionStatus?(): string | null;
@@ -52,6 +54,8 @@ interface Cursor {
 const IN_USE = new WeakSet<object>();
 /** The clients that some work has got. Their transaction is open. */
 const LENT = new WeakSet<object>();
+/** Each connection's object is replaced when its transaction ends. */
+const TRANSACTIONS = new WeakMap<EventEmitter, object>();
 /** Overlapping transaction locks wait here, because `pg` has deprecated its own queue. */
 const SENDERS = new Turns<object>();
 
@@ -89,7 +93,17 @@ export function pgLockTarget(client: PgClient, hasEnded = () => false): LockTarg
       if (hasEnded()) throw outsideTransaction();
       return await sendTo(client, text);
     });
-  return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client) };
+  const { connection } = client;
+  const identify = connection && (() => transactionOn(connection));
+  return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client), identify };
+}
+
+function transactionOn(connection: EventEmitter): object {
+  if (!TRANSACTIONS.has(connection)) {
+    TRANSACTIONS.set(connection, {});
+    connection.on("readyForQuery", ({ status }) => status === "I" && TRANSACTIONS.set(connection, {}));
+  }
+  return TRANSACTIONS.get(connection) as object;
 }
 
 /** Returns the client for the work, which shows each statement to `admit`. */

@@ -6,7 +6,7 @@ interface Sql {
   (...args: unknown[]): unknown;
   /** Only the main object has them. The timeout is in seconds. */
   readonly options?: { query_timeout?: number };
-  readonly savepoint?: unknown;
+  readonly savepoint?: <T>(body: (tx: Sql) => Promise<T>) => Promise<T>;
   unsafe(text: string): { values(): Promise<unknown[]>; handler?: { options?: Sql["options"] } };
   begin(body: (tx: Sql) => Promise<void>): Promise<void>;
 }
@@ -32,7 +32,9 @@ export const postgresJs: Library = {
   lockTargetOf(tx) {
     if (!isSql(tx)) return undefined;
     if (tx.options) throw outsideTransaction();
-    return { send: (text) => tx.unsafe(text).values(), isOpen: Boolean(tx.savepoint), timeoutMs: timeoutOf(tx) };
+    // A failed statement fails the whole transaction, even if its error was caught, unless it had a savepoint's `sql`.
+    const nest = tx.savepoint;
+    return { send: (text) => tx.unsafe(text).values(), isOpen: Boolean(nest), timeoutMs: timeoutOf(tx), nest };
   },
 };
 

@@ -22,6 +22,7 @@ interface Transaction {
   readonly connection: PgClient;
   readonly finished?: string;
   readonly parent?: Transaction;
+  readonly _afterCommitHooks?: Hook[];
   afterCommit(hook: Hook): void;
 }
 
@@ -55,9 +56,18 @@ export const sequelize: Library = {
 
   lockTargetOf(tx) {
     if (isSequelize(tx)) throw outsideTransaction();
-    return isTransaction(tx)
-      ? pgLockTarget(tx.connection, () => Boolean(tx.finished ?? tx.parent?.finished))
-      : undefined;
+    if (!isTransaction(tx)) return undefined;
+    return {
+      ...pgLockTarget(tx.connection, () => Boolean(tx.finished ?? tx.parent?.finished)),
+      nest(body) {
+        // The hooks of failed work would announce writes that were undone.
+        const count = tx._afterCommitHooks?.length ?? 0;
+        return body(tx).catch((error) => {
+          tx._afterCommitHooks?.splice(count);
+          throw error;
+        });
+      },
+    };
   },
 };
 

@@ -2,7 +2,6 @@
 
 import {
   type Adapter,
-  cachesAllQueries,
   hasMethods,
   insideTransaction,
   type Library,
@@ -76,10 +75,9 @@ export const typeorm: Library = {
     const { source, runner } = partsOf(tx);
     if (!source) return undefined;
     if (!runner?.isTransactionActive) throw outsideTransaction();
-    if (source.queryResultCache && Object(source.options.cache).alwaysEnabled) {
-      throw cachesAllQueries("turn off the cache's `alwaysEnabled`");
-    }
-    return runner.connect().then((client) => pgLockTarget(client, () => runner.isReleased));
+    const cachesAll = source.queryResultCache && Object(source.options.cache).alwaysEnabled;
+    const cacheFix = cachesAll ? "turn off the cache's `alwaysEnabled`" : undefined;
+    return runner.connect().then((client) => ({ ...pgLockTarget(client, () => runner.isReleased), cacheFix }));
   },
 };
 

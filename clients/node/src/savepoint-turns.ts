@@ -1,0 +1,58 @@
+// Savepoints nest, so the calls of `transactionOnce` that overlap on one transaction take turns. The calls inside some work
+// have a queue of their own, and that work's savepoint stays until the queue is empty.
+
+import { setImmediate } from "node:timers/promises";
+import { forwardAbort } from "./activities.js";
+import { firstRow, type LockTarget, outsideTransaction } from "./adapter.js";
+import { EnclosingWork } from "./enclosing-work.js";
+import { failure } from "./errors.js";
+import { LOCK_TRY } from "./sql.js";
+import { Turns } from "./turns.js";
+
+/** Runs the work of the call that has the turn. */
+export type Enclose = (work: () => Promise<unknown>) => Promise<unknown>;
+
+/** A test that fakes the timers later does not replace this one. */
+const realImmediate = setImmediate;
+/** The key is the work around the calls, or else their transaction. */
+const TURNS = new Turns<unknown>();
+/** The server cannot be asked while a statement of some failed work has the transaction aborted. */
+const KNOWN_IDS = new WeakMap<object, unknown>();
+
+export async function inTurn<T>(
+  tx: object,
+  target: LockTarget,
+  signal: AbortSignal | undefined,
+  use: (enclose: Enclose) => Promise<T>,
+): Promise<T> {
+  const around = EnclosingWork.running();
+  const transaction = target.identify?.() ?? KNOWN_IDS.get(tx) ?? (await askId(target));
+  // A client of `pg` outlives its transaction, and so can an object of which we know nothing.
+  if (target.isOpen && !target.takesScripts) KNOWN_IDS.set(tx, transaction);
+  const outer = around.filter((work) => work.transaction === transaction);
+  if (outer.some((work) => work.hasFailed))
+    throw failure("aborted", "the work around this call of transactionOnce has failed, so its own work has not run");
+
+  const enclose: Enclose = (work) => {
+    const enclosing = new EnclosingWork("transactionOnce", transaction);
+    return enclosing.run(work).finally(() => TURNS.take(enclosing, async (inner) => await inner));
+  };
+  return await TURNS.take(outer.find((work) => work.isRunning) ?? transaction, async (earlier) => {
+    if (earlier) {
+      const aborted = Promise.withResolvers<never>();
+      await Promise.race([earlier, aborted.promise]).finally(forwardAbort([signal], { abort: aborted.reject }));
+      // If the earlier call has failed, `Promise.all` has rejected, and the caller is about to roll back. The connection
+      // may then serve another transaction.
+      await realImmediate();
+      if ((await askId(target)) !== transaction) throw outsideTransaction();
+    }
+    signal?.throwIfAborted();
+    return await use(enclose);
+  });
+}
+
+/** The request also waits for a ROLLBACK that is under way. */
+async function askId({ send, identify }: LockTarget): Promise<unknown> {
+  const [, id] = firstRow(await send(LOCK_TRY.replace("$1", "NULL")));
+  return identify?.() ?? id;
+}

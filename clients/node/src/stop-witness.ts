@@ -1,0 +1,25 @@
+// Tells whether the work of `once` may have seen its signal abort. Work that has cannot count as done, since it may have
+// returned early. Most work hands the signal to a step that has long ended when a pause of the process costs the lease.
+
+import { getEventListeners } from "node:events";
+
+/** Watches `signal` from now on. The returned function tells whether anybody has heard of its abort, or has asked. */
+export function witnessStop(signal: AbortSignal): () => boolean {
+  const inherited = (name: string) => Reflect.get(Object.getPrototypeOf(signal), name, signal);
+  let wasSeen = false;
+  for (const name of ["aborted", "reason", "throwIfAborted"]) {
+    const get = () => {
+      wasSeen ||= inherited("aborted");
+      return inherited(name);
+    };
+    Object.defineProperty(signal, name, { get, configurable: true });
+  }
+
+  // `AbortSignal.any` adds no listener, and only leaves a property of its own on the signal.
+  const countLinks = () => Object.getOwnPropertySymbols(signal).length;
+  signal.addEventListener("abort", () => {
+    wasSeen ||= getEventListeners(signal, "abort").length > 1 || countLinks() > ownLinks;
+  });
+  const ownLinks = countLinks();
+  return () => wasSeen;
+}

@@ -1,0 +1,91 @@
+// Work can return something that has not run yet. An Observable is run to its end, and the rest is refused.
+//
+// Refusing an Observable too would repeat the charge in `from(charge())` at each retry, since that has already begun.
+
+import { forwardAbort } from "./activities.js";
+import { hasMethods } from "./adapter.js";
+import { type FencepostError, failure } from "./errors.js";
+
+/** An Observable, such as one of RxJS. If the work returns one, the call subscribes to it, and takes its last value. */
+export interface Observable<T> {
+  subscribe(observer: object): unknown;
+  forEach(next: (value: T) => void): Promise<unknown>;
+  /** A Subject is a value like any other, because subscribing to it starts no work. */
+  readonly next?: never;
+}
+
+/** Returns the result of work that has returned `value`. An abort of the lease's signal stops an Observable. */
+export function finished<T>(value: T | Observable<T>, held?: unknown): T | Promise<T> {
+  if (isObservable(value)) return lastValue<T>(value, Object(held).signal).then((last) => finished(last));
+  const refusal = refusalOf(value);
+  if (refusal) throw refusal;
+  return value;
+}
+
+/** Returns the error for a result that is, or lists, something that has not run. */
+export function refusalOf(value: unknown): FencepostError | undefined {
+  if (isObservable(value)) return undefined;
+  for (const each of Array.isArray(value) ? value : [value]) {
+    const problem = whatHasNotRun(each);
+    if (problem) return notRun(problem);
+  }
+  return undefined;
+}
+
+/** A lock's work may return a function, but as a stored result, it can only be a call that somebody has forgotten. */
+export function refuseFunction<T>(value: T): T {
+  if (typeof value === "function") throw notRun("a function instead of running it; call it inside the work");
+  return value;
+}
+
+export function whatHasNotRun(value: unknown): string | undefined {
+  if (typeof value !== "object" || value === null) return undefined;
+  // This also recognizes the generators that TypeScript and Babel emulate.
+  if (hasMethods<Generator>(value, "next", "throw"))
+    return "a generator instead of running it; consume it inside the work";
+  if (isObservable(value)) return "an Observable in a list instead of running it; return forkJoin(list)";
+  if (isQuery(value))
+    return "a query instead of running it; await each query, and add .execute() if your library needs that";
+  const isEffect =
+    hasMethods<{ pipe(): unknown; toJSON(): unknown }>(value, "pipe", "toJSON") &&
+    Object(value.toJSON())._id === "Effect";
+  return isEffect ? "an Effect instead of running it; return Effect.runPromise(effect)" : undefined;
+}
+
+function notRun(problem: string): FencepostError {
+  return failure("invalid", `the work has returned ${problem}`);
+}
+
+function isObservable<T>(value: T | Observable<T>): value is Observable<T> {
+  return typeof value === "object" && hasMethods<Observable<T>>(value, "subscribe", "forEach") && !("next" in value);
+}
+
+/** The builders of Kysely and TypeORM don't run when they are awaited, and no library's lazy query does in an array. */
+function isQuery(value: object): boolean {
+  if (hasMethods<PromiseLike<unknown>>(value, "then")) {
+    return (
+      "toSQL" in value || Object(value)[Symbol.toStringTag] === "PrismaPromise" || Object(value).executed === false
+    );
+  }
+  return (
+    hasMethods<{ execute(): unknown }>(value, "execute") &&
+    ("toOperationNode" in value || "getQueryAndParameters" in value)
+  );
+}
+
+async function lastValue<T>(observable: Observable<T>, signal: AbortSignal | undefined): Promise<T> {
+  signal?.throwIfAborted();
+  const { promise, resolve, reject } = Promise.withResolvers<T>();
+  let last: T;
+  const next = (value: T) => {
+    last = value;
+  };
+  const subscription = observable.subscribe({ next, error: reject, complete: () => resolve(last) });
+  const unlink = forwardAbort([signal], { abort: reject });
+  try {
+    return await promise;
+  } finally {
+    unlink();
+    Object(subscription).unsubscribe?.();
+  }
+}

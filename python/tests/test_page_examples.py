@@ -26,7 +26,7 @@ def test_the_example_of_a_primitive_runs_without_warnings(primitive: str) -> Non
 
 
 def test_the_example_of_the_readme_gets_a_fence(tmp_path: Path) -> None:
-    program = programs(PAGES.parent / "README.md")["Python"].replace("/var/tmp", str(tmp_path))
+    program = programs(PAGES.parent / "README.md")["In your language"].replace("/var/tmp", str(tmp_path))
     assert python(program).stdout == "holding orders/42 with fence 1\n"
 
 

@@ -49,6 +49,11 @@ need_rust() {
         fail "Rust $present is too old: this needs $wanted or later; run 'rustup update', or install it as https://rustup.rs says"
 }
 
+# has_rust_target TARGET
+has_rust_target() {
+    [ -d "$(rustc --print target-libdir --target "$1")" ]
+}
+
 # It links every Rust program.
 need_c_compiler() {
     has_c_compiler || fail "a C compiler or its library is missing: on Debian, install gcc and libc6-dev"
@@ -86,9 +91,9 @@ is_published() {
 }
 
 # invalidate_our_crates TARGET_FOLDER: makes cargo build them again. It compares only the times of our files, so it could accept
-# the result of another checkout. Its records are in `build`, or in `.fingerprint` with the Rust of cross.sh.
+# the result of another checkout. Its records are in `build`.
 invalidate_our_crates() {
-    [ ! -d "$1" ] || find "$1" -regex '.*/\(build\|\.fingerprint\)/\(fencepost\|tickets\)[^/]*' -prune -exec rm -r {} +
+    [ ! -d "$1" ] || find "$1" -regex '.*/build/\(fencepost\|tickets\)[^/]*' -prune -exec rm -r {} +
 }
 
 # limit_code_size PROGRAM KILOBYTES: fails if the program has more machine code. Build time follows that size, and the size
@@ -105,7 +110,7 @@ TEST_TOOLS=${XDG_CACHE_HOME:-$HOME/.cache}/fencepost-tests
 # Lets the tests find what scripts/testing/install-test-tools has installed.
 use_test_tools() {
     local tool
-    for tool in cargo-deny deno denokv kvrocks lychee mdbook opentofu seaweedfs temporalio-cli; do PATH=$PATH:$TEST_TOOLS/$tool/bin; done
+    for tool in actionlint cargo-deny deno denokv kvrocks lychee mdbook opentofu seaweedfs temporalio-cli; do PATH=$PATH:$TEST_TOOLS/$tool/bin; done
     PATH=$TEST_TOOLS/kubernetes-client/bin:$TEST_TOOLS/kubernetes-server/bin:$PATH # both of one version
     PATH=$PATH:$TEST_TOOLS/minio-server/bin:$TEST_TOOLS/azurite/node_modules/.bin:$TEST_TOOLS/nodejs/bin
     export OLD_MINIO=${OLD_MINIO:-$TEST_TOOLS/old/minio-server/bin/minio}

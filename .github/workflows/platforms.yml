@@ -31,6 +31,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
       - run: git config --global --add safe.directory "$PWD"
       - run: rustup component add clippy rustfmt
+      - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
       - run: .ci/run
       - run: scripts/testing/test-platforms portable
 

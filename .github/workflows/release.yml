@@ -35,6 +35,7 @@ jobs:
           git config --global --add safe.directory "$PWD"
           apt-get update # the image has no package lists
           scripts/testing/install-test-tools --all
+          rustup target add aarch64-unknown-linux-gnu
           apt-get install -y --no-install-recommends dnsmasq-base gcc-aarch64-linux-gnu libc6-dev-arm64-cross qemu-user
       - run: ./release
       - name: Pack the files, since an artifact keeps no permissions

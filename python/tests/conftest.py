@@ -41,6 +41,12 @@ LEFT_OUT = pytest.StashKey[Counter[str]]()
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--run", choices=["quick", "full", "rest-of-ci", "all"], help="as in scripts/testing/run-tests")
+    parser.addoption("--named", default="", help="run only the tests with this text in their names, if there are any")
+
+
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    if session.config.getoption("named") and session.exitstatus == pytest.ExitCode.NO_TESTS_COLLECTED:
+        session.exitstatus = pytest.ExitCode.OK  # another language may have one
 
 
 def why_left_out(test: pytest.Item, run: str) -> str | None:
@@ -59,6 +65,7 @@ def why_left_out(test: pytest.Item, run: str) -> str | None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     names_tests = config.getoption("keyword") or any("::" in argument for argument in config.args)
     run = config.getoption("run") or ("all" if names_tests else "full")
+    items[:] = [test for test in items if config.getoption("named") in test.nodeid]
     reasons = {test: why_left_out(test, run) for test in items}
     items[:] = [test for test in items if not reasons[test]]
     config.stash[LEFT_OUT] = Counter(filter(None, reasons.values()))

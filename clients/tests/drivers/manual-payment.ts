@@ -4,18 +4,28 @@
 import { createServer } from "node:http";
 import { text } from "node:stream/consumers";
 import { setTimeout as sleep } from "node:timers/promises";
-import { Fencepost } from "fencepost";
+import { drizzle } from "drizzle-orm/node-postgres";
+import { text as column, pgTable } from "drizzle-orm/pg-core";
+import { createOnceTable, Fencepost, transactionOnce } from "fencepost";
 import pg from "pg";
 
 export const locks = await Fencepost.open(process.argv[2] ?? "");
 const database = new pg.Pool({ connectionString: process.env.DATABASE_URL, allowExitOnIdle: true });
 
-export const pool = {
-  async query(sql: string, values: string[]): Promise<void> {
-    await database.query(sql, values);
-    if (process.env.DIES_AFTER_INSERT) process.kill(process.pid, "SIGKILL");
-  },
+await createOnceTable(database);
+
+export { transactionOnce };
+export const payments = pgTable("payments", { key: column(), receipt: column() });
+export const db: Pick<ReturnType<typeof drizzle>, "transaction"> = {
+  transaction: (body) =>
+    drizzle(database)
+      .transaction((tx) => body(tx).finally(() => dieIf("before the commit")))
+      .finally(() => dieIf("after the commit")),
 };
+
+function dieIf(moment: string): void {
+  if (process.env.DIES === moment) process.kill(process.pid, "SIGKILL");
+}
 
 /** Like a real provider, it charges once for each key. An order such as "wait 500" delays the receipt by milliseconds. */
 export async function charge(account: string, order: string, options: { idempotencyKey: string }): Promise<string> {

@@ -9,7 +9,7 @@ import { Redis } from "ioredis";
 import pg from "pg";
 import { Mutex } from "redis-semaphore";
 import { Example } from "./manual.js";
-import { ask, eventually, type Server, Servers, who } from "./servers.js";
+import { ask, eventually, run, type Server, Servers, who } from "./servers.js";
 
 describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
   it("recipe: a payment charges each customer once, and answers every retry", async (test) => {
@@ -27,9 +27,20 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
       assert.equal(await pay(shop, "ann", id, "12 EUR"), "400");
     }
 
-    await assert.rejects(pay(await start({ DIES_AFTER_INSERT: "yes" }), "eve", "1", "12 EUR"));
-    assert.equal(await pay(shop, "eve", "1", "12 EUR"), receipt("eve"));
-    assert.equal(await charges(), "ann 1,bob 1,bob 1,bob/x 1,eve 2");
+    for (const [account, DIES] of Object.entries({ eve: "before the commit", joe: "after the commit" })) {
+      await assert.rejects(pay(await start({ DIES }), account, "1", "12 EUR"));
+      assert.equal(await pay(shop, account, "1", "12 EUR"), receipt(account));
+    }
+    assert.equal(await charges(), "ann 1,bob 1,bob 1,bob/x 1,eve 1,joe 1");
+  });
+
+  it("recipe: an order is placed once for each account and request", async (test) => {
+    const { database, query } = await setUpShop(test);
+    await query("CREATE TABLE purchases (id serial, item text)");
+    const env = { ...process.env, ...database };
+    const order = async (account: string) =>
+      JSON.parse((await run(process.execPath, ["dist/drivers/manual-order.js", account, "1"], { env })).stdout).id;
+    assert.deepEqual([await Promise.all([order("ann"), order("ann")]), await order("bob")], [[1, 1], 2]);
   });
 
   it("recipe: a payment waits 10 s for a charge or the store, and outlasts a deployment", async (test) => {
@@ -158,7 +169,7 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
 
 async function setUpPayments(test: TestContext) {
   const { servers, store, database, query } = await setUpShop(test);
-  await query(`CREATE TABLE payments (key text PRIMARY KEY, receipt text);
+  await query(`CREATE TABLE payments (key text, receipt text);
     CREATE TABLE charges (key text PRIMARY KEY, account text, amount text, calls int DEFAULT 1)`);
   const start = (variables = {}, url = store.url) =>
     servers.node(["dist/drivers/manual-payment.js", url], { env: { ...process.env, ...database, ...variables } });

@@ -18,6 +18,14 @@ export const PASSWORDS: Cases = {
     await client.start("schedule", service, LOGIN, { cron: "@yearly" }).expectError("InvalidRequest");
   },
 
+  async "a website before an e-mail address is a name, and stays masked"({ client, service }) {
+    const name = "signup:https://idp.example.com:ann@example.com";
+    using own = new Driver(client.language);
+    await own.hold(service, name);
+    const { message } = await client.start("withLock", service, name, { waitMs: 0 }).expectError("Busy");
+    assert.match(`${message}`, /idp\.example\.com:\*{3}@example\.com/);
+  },
+
   async "a token in a name is stored, and no line shows it"({ client, service }) {
     using own = new Driver(client.language);
     const candidate = own.start("lead", service, NAME, { ttlMs: 3000 });

@@ -20,10 +20,32 @@ fn a_login_in_a_name_is_refused_before_anything_is_stored() {
 }
 
 #[test]
+fn a_website_before_an_email_address_is_a_name_and_stays_masked() {
+    let world = World::new();
+    let name = "signup:https://idp.example.com:ann@example.com";
+    let _holder = world.hold(&[], name);
+    let busy = world.finish(&["run", "--wait", "0s", name, "--", "true"]).with_code(75).stderr;
+    assert!(busy.contains("idp.example.com:***@example.com") && !busy.contains("ann@"), "{busy}");
+
+    for (name, code) in [
+        ("HTTP://localhost:8080:ann@example.com", 0),
+        ("https://10.0.0.5:users:ann@example.com", 0),
+        ("https://app:tulip77@example.com", 64),
+        ("https://:tulip77@example.com", 64),
+        ("https://ann@example.com:tulip77@example.com", 64),
+        ("postgres://app.shop:tulip77@db", 64),
+        ("git+https://ann.lee:tulip77@example.com", 64),
+        ("https://idp.example.com:ann@example.com,postgres://app:tulip77@db", 64),
+    ] {
+        assert_eq!(world.finish(&["once", name, "--", "true"]).code, code, "{name}");
+    }
+}
+
+#[test]
 fn messages_listings_and_logs_mask_a_password() {
     let world = World::new();
     let first = world.finish(&["run", "--record", NAME, "--", "false"]).with_code(1);
-    assert!(first.stderr.contains("contains a password, and is stored"), "{}", first.stderr);
+    assert!(first.stderr.contains("may contain a password, and is stored"), "{}", first.stderr);
     let _holder = world.hold(&["--label", LABEL], NAME);
     let change = world.start(&["watch", NAME]).line();
     assert!(change.contains("password=***") && !change.contains(PASSWORD), "{change}");
@@ -58,7 +80,7 @@ fn messages_listings_and_logs_mask_a_password() {
 fn a_password_in_a_label_causes_a_warning_and_json_keeps_the_name() {
     let world = World::new();
     let labelled = world.finish(&["run", "--label", LABEL, "a", "--", "true"]).with_code(0);
-    assert!(labelled.stderr.contains("token=***\" contains a password"), "{}", labelled.stderr);
+    assert!(labelled.stderr.contains("token=***\" may contain a password"), "{}", labelled.stderr);
 
     let _holder = world.hold(&[], NAME);
     assert_eq!(world.who(NAME)["name"], NAME);

@@ -31,6 +31,26 @@ pub fn masked(text: &str) -> Cow<'_, str> {
     if shown == text { Cow::Borrowed(text) } else { Cow::Owned(shown) }
 }
 
+/// Whether `text` has a URL with `user:password@`, other than one that may be an issuer and an e-mail address.
+///
+/// People join those with a colon, as in `signup:https://idp.example.com:ann@example.com`. That is still masked, since
+/// it cannot be told from the login of a user such as `ann.lee`.
+pub(crate) fn has_login(text: &str) -> bool {
+    let Cow::Owned(shown) = masked(text) else { return false };
+    shown.match_indices(":***@").any(|(end, _)| !ends_with_website(&shown[..end]))
+}
+
+fn ends_with_website(text: &str) -> bool {
+    let Some((before, host)) = text.rsplit_once(SEPARATOR) else { return false };
+    let is_label = |label: &str| !label.is_empty() && label.chars().all(|c| c.is_alphanumeric() || c == '-');
+    let is_host = host == "localhost" || host.contains('.') && host.split('.').all(is_label);
+    is_host && ["http", "https"].iter().any(|web| scheme_at_end(before).eq_ignore_ascii_case(web))
+}
+
+fn scheme_at_end(text: &str) -> &str {
+    text.rsplit(|c: char| !c.is_ascii_alphanumeric() && c != '+').next().unwrap_or_default()
+}
+
 fn masked_word(word: &str) -> Cow<'_, str> {
     if word.contains(SEPARATOR) {
         return Cow::Owned(masked_urls(word));
@@ -51,7 +71,7 @@ fn masked_urls(word: &str) -> String {
     let mut pieces = word.split(SEPARATOR);
     let mut shown = pieces.next().unwrap_or_default().to_owned();
     for url in pieces {
-        let scheme = shown.rsplit(|c: char| !c.is_ascii_alphanumeric() && c != '+').next().unwrap_or_default();
+        let scheme = scheme_at_end(&shown);
         let is_redis = scheme.starts_with("redis") || scheme.starts_with("valkey");
         shown.push_str(SEPARATOR);
         shown.push_str(&without_password(&without_secret_options(url), is_redis));

@@ -10,6 +10,7 @@ use std::{error::Error as StdError, fmt, sync::Arc, thread, time::Duration};
 
 use tokio::sync::oneshot;
 
+pub(crate) use super::masking::has_login;
 pub use super::masking::masked;
 use crate::{
     clock::{BootClock, Clock, Moment},

@@ -5,7 +5,7 @@ use std::{borrow::Cow, fmt, sync::Arc};
 use crate::{
     error::{Error, ErrorKind, Operation},
     invisible,
-    secret::masked,
+    secret::{has_login, masked},
 };
 
 /// The longest name or namespace, in bytes of UTF-8.
@@ -93,7 +93,7 @@ impl LockName {
     /// is already stored can still be listed and broken.
     #[doc(hidden)]
     pub fn refuse_password(&self) -> Result<(), Error> {
-        if !matches!(self.masked(), Cow::Owned(shown) if shown.contains(":***@")) {
+        if !has_login(&self.0) {
             return Ok(());
         }
         let message = "the name contains a password, which anyone who can list the locks would see; leave it out of the \

@@ -2,9 +2,9 @@
 //!
 //! # Design
 //!
-//! **Only `user:password@` in a name is refused.** A label, or an option such as `?token=`, gets a warning once for each
-//! client, because crawled URLs have such options too. Rejected: storing a digest of the name, which would be another
-//! lock than the one that older clients take.
+//! **Only `user:password@` in a name is refused.** A label, an option such as `?token=`, or a login that may be a website
+//! and an e-mail address gets a warning once for each client, because correct names have those too. Rejected: storing a
+//! digest of the name, which would be another lock than the one that older clients take.
 
 use std::{borrow::Cow, sync::OnceLock};
 
@@ -27,8 +27,8 @@ impl StoredPasswords {
                 && self.has_warned.set(()).is_ok()
             {
                 tracing::warn!(
-                    "the {what} {shown:?} contains a password, and is stored as it is, so anyone who can read the \
-                     store or list its locks can see it; leave the password out of the {what}, and change it"
+                    "the {what} {shown:?} may contain a password, and is stored as it is, so anyone who can read the \
+                     store or list its locks can see it; if it does, leave the password out of the {what}, and change it"
                 );
             }
         }

@@ -48,8 +48,12 @@ pub const SQL: &Dialect = &[
     ("keepalive max_age pool_jitter query_cache connection_retries retry_deadline verify_timeout", Meaning::Ignored),
     ("wait_timeout insert_returning migrations_paths database_tasks", Meaning::Ignored),
     ("timeout", Meaning::IgnoredWithoutUnit),
-    // Ecto and golang-migrate
+    // Ecto
     ("pool_count queue_target queue_interval idle_interval", Meaning::Ignored),
+    // Ory's services (sqlcon/parse_opts.go)
+    ("max_conns max_idle_conns max_conn_lifetime max_conn_idle_time", Meaning::Ignored),
+    // golang-migrate (database/*/README.md), whose lock is the one around its own migrations
+    ("x-multi-statement-max-size x-no-lock x-lock-strategy x-lock-table", Meaning::Ignored),
     ("x-migrations-table x-migrations-table-quoted x-multi-statement x-statement-timeout", Meaning::Ignored),
     // Django and SQLAlchemy
     ("conn_max_age conn_health_checks atomic_requests autocommit disable_server_side_cursors", Meaning::Ignored),

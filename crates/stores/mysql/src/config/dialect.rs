@@ -29,8 +29,13 @@ const OPTIONS: &Dialect = &[
         "read_default_file default_file",
         Unsupported("write the host and the user into the URL, and use `password_file`"),
     ),
-    // Node.js and Go
-    ("connectionLimit multipleStatements dateStrings supportBigNumbers parseTime loc interpolateParams", Ignored),
+    // Node.js
+    ("connectionLimit multipleStatements dateStrings supportBigNumbers", Ignored),
+    // go-sql-driver (dsn.go), and the system variables of its README
+    ("readTimeout writeTimeout checkConnLiveness maxAllowedPacket rejectReadOnly connectionAttributes", Ignored),
+    ("parseTime loc timeTruncate tinyInt1IsBool columnsWithAlias clientFoundRows", Ignored),
+    ("interpolateParams multiStatements allowAllFiles time_zone transaction_isolation", Ignored),
+    ("allowNativePasswords", Values(&[(ON, "")])),
     // JDBC
     ("useSSL useSsl", Values(&[(ON, "tls=yes"), (OFF, "tls=no")])),
     ("requireSSL", Values(&[(ON, "tls=yes"), (OFF, "")])),

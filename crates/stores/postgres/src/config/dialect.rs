@@ -29,10 +29,17 @@ const OPTIONS: &Dialect = &[
     // Settings for the application's own statements
     (APPLICATION_SETTINGS, Ignored),
     ("currentSchema schema_search_path min_messages", Ignored),
-    // Prisma, Supabase, node-postgres, asyncpg and pgx
+    // Prisma, Supabase, node-postgres and asyncpg
     ("pgbouncer supa workaround uselibpqcompat prepared_statement_cache_size command_timeout", Ignored),
-    ("pool_max_conns pool_min_conns default_query_exec_mode", Ignored),
     ("database", Alias("dbname")),
+    // pgx 4 and 5 (conn.go and pgxpool/pool.go)
+    ("pool_max_conns pool_min_conns pool_min_idle_conns pool_health_check_period pool_ping_timeout", Ignored),
+    ("pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conn_idle_time", Ignored),
+    ("statement_cache_capacity statement_cache_mode description_cache_capacity", Ignored),
+    ("default_query_exec_mode prefer_simple_protocol min_read_buffer_size", Ignored),
+    // lib/pq (connector.go) and Bun (driver/pgdriver/config.go)
+    ("binary_parameters disable_prepared_binary_result datestyle tz geqo", Ignored),
+    ("dial_timeout read_timeout write_timeout", Ignored),
     // JDBC
     ("ApplicationName prepareThreshold preparedStatementCacheQueries preferQueryMode reWriteBatchedInserts", Ignored),
     ("stringtype defaultRowFetchSize assumeMinServerVersion loadBalanceHosts hostRecheckSeconds", Ignored),

@@ -34,12 +34,17 @@ pub(super) const OPTIONS: &Dialect = &[
     // Symfony and Laravel
     ("tcp_nodelay async_connect alias", Ignored),
     ("lazy persistent persistent_id read_timeout read_write_timeout retry_interval tcp_keepalive class", Ignored),
-    // Node.js and Go
+    // Node.js
     ("family connectTimeout maxRetriesPerRequest enableReadyCheck lazyConnect", Ignored),
     ("keepAlive noDelay commandTimeout socketTimeout connectionName enableOfflineQueue enableAutoPipelining", Ignored),
+    // go-redis (options.go, osscluster.go and sentinel.go) and rueidis (url.go)
     ("max_idle_conns max_active_conns conn_max_idle_time conn_max_lifetime idle_timeout max_conn_age", Ignored),
     ("min_retry_backoff max_retry_backoff pool_fifo idle_check_frequency max_redirects", Ignored),
     ("dial_timeout write_timeout pool_size pool_timeout min_idle_conns max_retries", Ignored),
+    ("conn_max_lifetime_jitter conn_max_lifetime_reap_interval max_concurrent_dials dialer_retries", Ignored),
+    ("pipeline_pool_size pipeline_min_idle_conns pipeline_read_buffer_size pipeline_write_buffer_size", Ignored),
+    ("context_timeout_enabled failing_timeout_seconds client_cache unstable_resp3", Ignored),
+    ("disable_identity disableIdentity identity_suffix identitySuffix", Ignored),
     ("skip_verify", Values(&[(ON, "tls_verify=none"), (OFF, "verified")])),
     // Lettuce, which Spring uses
     ("clientName libraryName libraryVersion", Ignored),

@@ -1,7 +1,12 @@
 //! Servers that are known to break locks: what is refused on them, what still works, and how to accept the risk.
 
 use fencepost_servers::{ClusterSet, MysqlServer, RedisServer, SentinelSet, happens_within};
-use std::time::Duration;
+use std::{
+    io::{BufRead, BufReader, Write},
+    net::{Shutdown, SocketAddr, TcpListener, TcpStream},
+    thread,
+    time::Duration,
+};
 
 use crate::world::{Finished, Running, World, finish};
 
@@ -22,7 +27,26 @@ fn a_redis_is_refused_only_if_it_has_a_limit_and_evicts() {
     assert_refused(&world, "eviction", "set `maxmemory-policy noeviction`");
 
     server.cli(&["ACL", "SETUSER", "blind", "on", "nopass", "~*", "&*", "+@all", "-info"]);
-    World::on(format!("redis://blind:any@{}", server.address())).finish(RUN).with_code(0);
+    let blind = World::on(format!("redis://blind:any@{}", server.address()));
+    blind.finish(RUN).with_code(0);
+    assert_could_not_check(&blind, "eviction");
+}
+
+/// Redis Enterprise reports its policy without the limit, and its older releases neither.
+#[test]
+#[ignore = "needs Redis"]
+fn a_redis_that_hides_its_limit_is_judged_by_its_policy() {
+    let server = RedisServer::start();
+    let hiding = |field| World::on(format!("redis://{}", relay_hiding(field, server.address())));
+    let without_limit = hiding("maxmemory:");
+    without_limit.finish(RUN).with_code(0);
+
+    start_evicting(&server);
+    assert_refused(&without_limit, "eviction", "use another Redis if this one is a cache");
+
+    let without_policy = hiding("maxmemory");
+    without_policy.finish(RUN).with_code(0);
+    assert_could_not_check(&without_policy, "eviction");
 }
 
 #[test]
@@ -116,6 +140,62 @@ fn a_mariadb_is_refused_while_it_replicates_and_takes_writes() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
+fn a_mariadb_is_refused_while_it_receives_changes_that_it_no_longer_applies() {
+    let primary = MysqlServer::start_with(&["log-bin=binlog", "server-id=1"]);
+    let replica = MysqlServer::start_with(&["server-id=2"]);
+    let world = World::on(replica.url());
+    world.finish(RUN).with_code(0);
+    replica.sql("CREATE USER app; GRANT ALL ON test.* TO app");
+    let blind = World::on(replica.url().replace("root@", "app@"));
+    let cannot_see = || blind.finish(&["doctor", "--json"]).stdout.contains(r#""cannot_see":["replica"]"#);
+    // The tests' servers do not wait for the disk, which would decide the class.
+    replica.sql("SET GLOBAL innodb_flush_log_at_trx_commit = 1");
+    assert_could_not_check(&blind, "replica");
+    blind.finish(&["doctor", "--need", "correctness"]).with_code(0);
+
+    for server in [&primary, &replica] {
+        server.sql("CREATE TABLE conflict (id INT PRIMARY KEY)");
+    }
+    primary.sql("RESET MASTER; INSERT INTO conflict VALUES (1)");
+    replica.sql("INSERT INTO conflict VALUES (1)");
+    replicate(&replica, "", &primary);
+    await_threads(&replica, "Yes\tNo");
+    assert_refused(&world, "replica", "`read_only = ON`");
+    blind.finish(RUN).with_code(0);
+    assert!(cannot_see());
+
+    replica.sql("STOP SLAVE; RESET SLAVE ALL; DELETE FROM conflict; GRANT SLAVE MONITOR ON *.* TO app");
+    blind.finish(RUN).with_code(0);
+    assert!(!cannot_see());
+    replicate(&replica, "named", &primary);
+    await_threads(&replica, "Yes\tYes");
+    assert!(blind.finish(RUN).with_code(78).stderr.contains(REFUSED));
+
+    primary.kill();
+    await_threads(&replica, "Connecting\tYes");
+    world.finish(RUN).with_code(0);
+}
+
+#[test]
+#[ignore = "needs MariaDB"]
+fn the_active_half_of_a_pair_is_told_how_to_go_on() {
+    let [active, passive] = ["server-id=1", "server-id=2"].map(|id| MysqlServer::start_with(&["log-bin=binlog", id]));
+    passive.sql("RESET MASTER; SET GLOBAL read_only = ON");
+    active.sql("RESET MASTER");
+    for (server, source) in [(&active, &passive), (&passive, &active)] {
+        replicate(server, "", source);
+        await_threads(server, "Yes\tYes");
+    }
+
+    let refused = World::on(active.url()).finish(RUN).with_code(78).stderr;
+    let advice_for = |case| refused.split("; ").find(|step| step.contains(case)).unwrap_or_else(|| panic!("{refused}"));
+    assert!(advice_for("read_only = ON").contains("if the application writes to another server"), "{refused}");
+    assert!(advice_for("active half of a pair").contains("`accept_risk=replica`"), "{refused}");
+    World::on(active.url() + "?accept_risk=replica").finish(RUN).with_code(0);
+}
+
+#[test]
 #[ignore = "needs MySQL"]
 fn a_mysql_replica_is_refused_if_it_shows_its_replication() {
     let [primary, replica] = MysqlServer::start_pair(&[]);
@@ -160,6 +240,52 @@ fn assert_refused(world: &World, risk: &str, fix: &str) {
     world.finish(&["jobs"]).with_code(0);
     world.finish(&["break", "held"]).with_code(0);
     holder.ended().with_code(76);
+}
+
+fn assert_could_not_check(world: &World, check: &str) {
+    let report = world.finish(&["doctor"]).with_code(0).stdout;
+    let is_about_check = |line: &str| line.split_whitespace().take(3).eq(["cannot", "see", check]);
+    assert!(report.lines().any(|line| is_about_check(line) && line.contains("could not")), "{report}");
+}
+
+/// Starts the replication through the connection of this name, which is empty for the default one.
+fn replicate(replica: &MysqlServer, connection: &str, primary: &MysqlServer) {
+    let source = format!("MASTER_HOST = '127.0.0.1', MASTER_PORT = {}, MASTER_USER = 'root'", primary.address().port());
+    replica.sql(&format!("CHANGE MASTER '{connection}' TO {source}; START SLAVE '{connection}'"));
+}
+
+/// `states` are those of the I/O thread and the SQL thread, with a tab between them.
+fn await_threads(replica: &MysqlServer, states: &str) {
+    let status = || replica.sql("SHOW ALL SLAVES STATUS").concat();
+    let have_states = || status().split('\t').skip(12).take(2).eq(states.split('\t'));
+    assert!(happens_within(Duration::from_secs(30), have_states), "{}", status());
+}
+
+/// Starts a relay to a Redis, which garbles the names of the fields of `INFO` that begin with `start`.
+fn relay_hiding(start: &'static str, redis: SocketAddr) -> SocketAddr {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = listener.local_addr().unwrap();
+    thread::spawn(move || {
+        for mut client in listener.incoming().map_while(Result::ok) {
+            let Ok(server) = TcpStream::connect(redis) else { return };
+            let (mut requests, mut to_server) = (client.try_clone().unwrap(), server.try_clone().unwrap());
+            thread::spawn(move || {
+                let _ = std::io::copy(&mut requests, &mut to_server);
+                to_server.shutdown(Shutdown::Both)
+            });
+            thread::spawn(move || {
+                BufReader::new(server).split(b'\n').try_for_each(|line| {
+                    let mut line = line?;
+                    if line.starts_with(start.as_bytes()) {
+                        line[0] = b'_'; // the reply keeps its length
+                    }
+                    line.push(b'\n');
+                    client.write_all(&line)
+                })
+            });
+        }
+    });
+    address
 }
 
 fn accepting(world: &World, risks: &str, arguments: &[&str]) -> Finished {

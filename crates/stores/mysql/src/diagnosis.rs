@@ -11,6 +11,7 @@ use fencepost_core::{
     error::{Error, ErrorKind, Operation},
 };
 
+use self::replica::{Upstream, writable_replica};
 use crate::{
     client::Client,
     failure::{self, Failure},
@@ -21,8 +22,6 @@ use crate::{
 /// Replicas that read the binary log. Without the permission PROCESS a user sees only its own connections.
 const REPLICAS: &str = "SELECT COUNT(*) FROM information_schema.processlist WHERE command LIKE 'Binlog Dump%'";
 const NEEDS_PROCESS: &str = "SELECT COUNT(*) FROM information_schema.innodb_trx";
-/// The place of this column in `SHOW REPLICA STATUS`.
-const REPLICA_IO_RUNNING: usize = 10;
 
 /// Plans of statements, which need the same permissions as the statements.
 const PERMISSION_CHECKS: [&str; 4] = [
@@ -46,7 +45,7 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
     let mut known = HashMap::new();
     for kind in ["VARIABLES", "STATUS"] {
         let text = format!(
-            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|slaves_connected|slaves_running|rpl_semi_sync|max_allowed)'"
+            "SHOW GLOBAL {kind} WHERE Variable_name REGEXP '^(innodb_flush_log_at|log_bin$|sync_binlog|slaves_connected|slaves_running|slave_heartbeat_period|gtid_slave_pos|rpl_semi_sync|max_allowed)'"
         );
         for row in client.connection.call(text).await?.rows {
             known.insert(column::<String>(&row, 0)?.to_lowercase(), column(&row, 1)?);
@@ -54,15 +53,17 @@ async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
     }
 
     let server = Server(known);
+    let upstream = replica::upstream(client).await?;
     let mut findings = vec![
         server.disk(),
-        replication(client, &server).await?,
+        replication(client, &server, upstream).await?,
         diagnosis::clocks(now, before..=after),
         server.packets(),
         permissions(client).await?,
         load::connections(client).await?,
         load::snapshot(client).await?,
     ];
+    findings.extend(server.hidden_upstream(upstream));
     findings.extend(cluster(client).await?);
     findings.extend(keyless(client).await?);
     findings.extend(client.connection.find_several_primaries().await);
@@ -89,35 +90,24 @@ async fn keyless(client: &Client) -> Result<Option<Finding>, Failure> {
     }))
 }
 
-/// MariaDB shows its replication to every user, and MySQL only to those with two permissions.
-async fn replication(client: &Client, server: &Server) -> Result<Finding, Failure> {
+/// MariaDB shows its replicas to every user, and MySQL its replication only to those with two permissions.
+async fn replication(client: &Client, server: &Server, upstream: Upstream) -> Result<Finding, Failure> {
     let seen = server.replicas(value(client, REPLICAS).await?);
-    if let Some(running) = server.0.get("slaves_running") {
-        return Ok(if running == "0" { seen } else { writable_replica() });
-    }
-
-    let channels = match rows_if_allowed(client, "SHOW REPLICA STATUS").await? {
-        None => rows_if_allowed(client, "SHOW SLAVE STATUS").await?, // before MySQL 8.0.22
-        channels => channels,
-    };
-    let is_receiving = |row| column::<String>(row, REPLICA_IO_RUNNING).is_ok_and(|state| state != "No");
-    if channels.iter().flatten().any(is_receiving) {
+    if matches!(upstream, Upstream::Connected | Upstream::Sought) || server.sql_threads().is_some_and(|count| count > 0)
+    {
         return Ok(writable_replica());
+    }
+    if server.sql_threads().is_some() {
+        return Ok(seen);
     }
 
     let sees_replicas = server.value(["log_bin"; 2]) != "ON" || rows_if_allowed(client, NEEDS_PROCESS).await?.is_some();
-    if seen.severity >= Severity::Efficiency || (channels.is_some() && sees_replicas) {
+    if seen.severity >= Severity::Efficiency || (upstream != Upstream::Hidden && sees_replicas) {
         return Ok(seen);
     }
     let effect = "if the server is a replica or has an asynchronous one, two clients can hold a lock";
     Ok(Finding::cannot_see("replicas", "the server does not show its replication to this user", effect)
         .change("run `doctor` as a user with `GRANT PROCESS, REPLICATION CLIENT ON *.*`"))
-}
-
-fn writable_replica() -> Finding {
-    Finding::ok("replicas", "this server is a replica, and takes writes")
-        .matters(Severity::Efficiency, "it grants locks that its primary grants too, which also stops the replication")
-        .change("set `read_only = ON` on all servers but one")
 }
 
 async fn unchecked_read_only(client: &Client) -> Result<Option<Finding>, Failure> {
@@ -170,6 +160,30 @@ impl Server {
 
     fn number(&self, names: [&str; 2]) -> u64 {
         self.value(names).parse().unwrap_or_default()
+    }
+
+    /// How many SQL threads apply the changes of primaries. `None` unless the server is a MariaDB.
+    fn sql_threads(&self) -> Option<u64> {
+        self.0.get("slaves_running")?.parse().ok()
+    }
+
+    /// The finding for a MariaDB that applies no changes, and hides whether it still receives them.
+    ///
+    /// Few applications may see that, so it leaves the class open only if the server has had a primary.
+    fn hidden_upstream(&self, upstream: Upstream) -> Option<Finding> {
+        if upstream != Upstream::Hidden || self.sql_threads() != Some(0) {
+            return None;
+        }
+
+        let why = "could not check for a primary, which MariaDB shows only to a user with `SLAVE MONITOR`";
+        let has_heartbeat = self.value(["slave_heartbeat_period"; 2]).parse().is_ok_and(|period: f64| period > 0.0);
+        let has_applied_changes = !self.value(["gtid_slave_pos"; 2]).is_empty();
+        if !has_heartbeat && !has_applied_changes {
+            return Some(Finding::unseen("replica", why));
+        }
+        let effect = "this server has been a replica; if it still is one, it grants the same locks as its primary";
+        let change = "`GRANT SLAVE MONITOR ON *.*` to this user, so that clients can check it too";
+        Some(Finding::cannot_see("replica", why, effect).change(change))
     }
 
     fn disk(&self) -> Finding {

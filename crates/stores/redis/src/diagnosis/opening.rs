@@ -37,7 +37,7 @@ pub(crate) struct Survey {
 impl Survey {
     fn of(info: &str) -> Self {
         Self {
-            evictions: server::eviction(info).into_iter().filter(Finding::is_problem).collect(),
+            evictions: [server::eviction(info)].into_iter().filter(Finding::is_problem).collect(),
             has_look_alike: info::field(info, "redis_build_id").is_none(), // Valkey has this field too
         }
     }

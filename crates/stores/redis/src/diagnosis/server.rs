@@ -79,7 +79,7 @@ impl ServerReport {
                 };
                 findings.extend(self.refuses_writes().or_else(|| wanted.then(set)));
             }
-            Err(why) => findings.push(unseen_info(why)),
+            Err(why) => findings.extend([unseen_info(why), unseen_eviction()]),
         }
 
         findings.extend(self.cluster());
@@ -91,8 +91,8 @@ impl ServerReport {
     /// The findings about the server's memory.
     pub(crate) fn memory(&self) -> Vec<Finding> {
         match &self.info {
-            Ok(info) => [eviction(info), nearly_full(info)].into_iter().flatten().collect(),
-            Err(why) => vec![unseen_info(why)],
+            Ok(info) => [eviction(info)].into_iter().chain(nearly_full(info)).collect(),
+            Err(why) => vec![unseen_info(why), unseen_eviction()],
         }
     }
 
@@ -209,23 +209,30 @@ pub(crate) fn role(info: &str) -> Option<Finding> {
     })
 }
 
-/// What the server does when its memory is full. `None` if it does not say.
-pub(crate) fn eviction(info: &str) -> Option<Finding> {
-    let limit = field(info, "maxmemory")?;
-    let policy = field(info, "maxmemory_policy")?;
-    let found = format!("`maxmemory-policy {policy}`");
-    Some(match (limit, policy) {
-        ("0", _) => Finding::ok("eviction", "`maxmemory 0`: no limit"),
-        (_, "noeviction") => Finding::ok("eviction", found),
-        _ => Finding::ok("eviction", found)
+/// What the server does when its memory is full.
+///
+/// Only a limit of 0 excuses a policy that evicts. Redis Enterprise, on which Redis Cloud runs, has a limit and reports
+/// only the policy.
+pub(crate) fn eviction(info: &str) -> Finding {
+    match (field(info, "maxmemory"), field(info, "maxmemory_policy")) {
+        (Some("0"), _) => Finding::ok("eviction", "`maxmemory 0`: no limit"),
+        (_, Some("noeviction")) => Finding::ok("eviction", "`maxmemory-policy noeviction`"),
+        (_, Some(policy)) => Finding::ok("eviction", format!("`maxmemory-policy {policy}`"))
             .matters(
                 Severity::Risk,
                 "this Redis evicts keys when its memory is full, including locks and the results of `once`, whose work \
                  then runs again",
             )
-            .change("set `maxmemory-policy noeviction`")
+            .change("set `maxmemory-policy noeviction`, or use another Redis if this one is a cache that has to evict")
             .shown_by("restart-without-data"),
-    })
+        (_, None) => unseen_eviction(),
+    }
+}
+
+fn unseen_eviction() -> Finding {
+    let effect = "if this Redis evicts keys, it drops locks and the results of `once` when its memory is full";
+    Finding::cannot_see("eviction", "could not be checked, because the server does not show its policy", effect)
+        .change("look up the eviction policy in the server's or your provider's settings; locks need `noeviction`")
 }
 
 fn nearly_full(info: &str) -> Option<Finding> {

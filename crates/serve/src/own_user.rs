@@ -10,7 +10,9 @@ use std::{io, net::SocketAddr};
 
 use tokio::net::TcpStream;
 
-use crate::os::SocketOwners;
+use crate::os::{self, SocketOwners};
+
+const ROOT: u32 = 0;
 
 #[derive(Debug)]
 pub(crate) struct OwnUser {
@@ -20,20 +22,29 @@ pub(crate) struct OwnUser {
 }
 
 impl OwnUser {
-    /// Fails if the system does not even reveal the user of the service's own listener at `address`.
+    /// Fails if the system does not even reveal the user of the service's own listener at `address`, or reports other
+    /// users as this one.
     pub(crate) fn of_listener(address: SocketAddr) -> io::Result<Self> {
-        let found = SocketOwners::open().ok().and_then(|mut owners| {
-            let id = owners.user_of(address, SocketAddr::new(address.ip(), 0))?;
-            // Some sandboxes report the same user for every socket.
-            (id == rustix::process::geteuid().as_raw()).then_some(Self { owners, id })
-        });
-        found.ok_or_else(|| {
+        let refusal = |reason: String| {
             let message = format!(
-                "this system does not tell the service which user connects to {address}, so every user could use the \
-                 store through it; pass --tokens FILE or --listen unix:PATH, or --no-auth if you trust them all"
+                "{reason}, so every user could use the store through it; pass --tokens FILE or --listen unix:PATH, or \
+                 --no-auth if you trust them all"
             );
             io::Error::new(io::ErrorKind::InvalidInput, message)
-        })
+        };
+
+        let id = rustix::process::geteuid().as_raw();
+        if let Some(unmapped) = os::id_of_unmapped_users().filter(|unmapped| [id, ROOT].contains(unmapped)) {
+            return Err(refusal(format!(
+                "users outside this user namespace appear as the user {unmapped}, whom the service at {address} trusts"
+            )));
+        }
+
+        let found = SocketOwners::open().ok().and_then(|mut owners| {
+            // Some sandboxes report the same user for every socket.
+            (owners.user_of(address, SocketAddr::new(address.ip(), 0))? == id).then_some(Self { owners, id })
+        });
+        found.ok_or_else(|| refusal(format!("this system does not tell the service which user connects to {address}")))
     }
 
     /// Whether this user or root has the other end of the connection.
@@ -41,6 +52,6 @@ impl OwnUser {
         let user = stream.local_addr().ok().and_then(|to| self.owners.user_of(from, to));
         // After a reset, a new connection of another user could have the same addresses.
         let is_connected = stream.peer_addr().is_ok();
-        is_connected && user.is_some_and(|user| user == self.id || user == 0)
+        is_connected && user.is_some_and(|user| user == self.id || user == ROOT)
     }
 }

@@ -21,6 +21,11 @@ use utoipa::{
 
 use crate::view::Party;
 
+/// Longer than the path of any field that exists.
+const MAX_FIELD_BYTES: usize = 100;
+/// Leaves room for a lock's name and the advice about it.
+const MAX_DETAIL_BYTES: usize = 1000;
+
 /// Why a request was not carried out.
 #[derive(Clone, Debug, Serialize, ToSchema)]
 pub(crate) struct Problem {
@@ -125,10 +130,11 @@ impl Problem {
         }
     }
 
-    /// A field or parameter that is wrong.
+    /// A field or parameter that is wrong. Both texts can repeat the request, so they are shortened.
     pub(crate) fn field(field: impl Into<String>, detail: impl Into<String>) -> Self {
-        let field = field.into();
-        let detail = if field.is_empty() { detail.into() } else { format!("{field}: {}", detail.into()) };
+        let field = shortened(&field.into(), MAX_FIELD_BYTES);
+        let detail = shortened(&detail.into(), MAX_DETAIL_BYTES);
+        let detail = if field.is_empty() { detail } else { format!("{field}: {detail}") };
         Self { field: Some(field).filter(|field| !field.is_empty()), ..Self::new(INVALID, detail) }
     }
 
@@ -195,6 +201,18 @@ impl From<Error> for Problem {
             ..Self::new(Self::kind_of(&error), detail_of(&error))
         }
     }
+}
+
+/// Leaves out the middle of a long text, since a message ends with what is expected. It masks the text first, because
+/// the rest of a URL would no longer show where its password is.
+fn shortened(text: &str, max_bytes: usize) -> String {
+    let text = masked(text);
+    if text.len() <= max_bytes {
+        return text.into_owned();
+    }
+    let start = &text[..text.floor_char_boundary(max_bytes / 2)];
+    let end = &text[text.ceil_char_boundary(text.len() - max_bytes / 2)..];
+    format!("{start}…{end}")
 }
 
 /// An outage concerns the whole store, so its message leaves out the internal name of the cell that was being read.

@@ -129,6 +129,55 @@ fn without_tokens_a_port_serves_only_its_own_user_and_root() {
     }
 }
 
+/// In a user namespace, all users that it does not map have the id of `nobody`.
+#[test]
+#[ignore = "needs root"]
+fn a_service_that_would_take_unmapped_users_for_its_own_does_not_start() {
+    let serve = |launcher: &str, flags: &str| {
+        let world = World::on("memory:users".into());
+        let script = format!("exec {launcher} /proc/self/fd/3 serve --listen 127.0.0.1:0 {flags} 3<$FENCEPOST");
+        let mut running = Running::of(world.program("sh", &["-c", &script]).env("FENCEPOST_CONFIG", "/dev/null"));
+        let message = running.next_error();
+        if message.contains("serving locks at") {
+            running.signal(Signal::TERM);
+        }
+        (running.ended().code, message)
+    };
+
+    for launcher in ["unshare --map-user=65534", "unshare --user"] {
+        let (code, message) = serve(launcher, "");
+        assert!(code == 64 && message.contains("user namespace") && message.contains("--tokens"), "{message}");
+    }
+    for (launcher, flags) in [
+        ("unshare --map-user=65534", "--no-auth"),
+        ("unshare --map-user=1000", ""),
+        ("unshare --map-root-user", ""),
+        ("setpriv --reuid 65534 --regid 65534 --clear-groups", ""),
+    ] {
+        let (_, message) = serve(launcher, flags);
+        assert!(message.contains("serving locks at"), "{launcher}: {message}");
+    }
+}
+
+#[test]
+#[ignore = "needs curl"]
+fn a_refusal_does_not_repeat_a_long_field_or_value() {
+    let service = Service::start(World::new(), &[]);
+    let long = format!("pg://app:{}@db", "tulip77é".repeat(2_000));
+    let plain = "é".repeat(10_000);
+    for (body, ending) in [
+        (format!(r#"{{"{plain}":1}}"#), "expected one of"),
+        (format!(r#"{{"{long}":1}}"#), "expected one of"),
+        (format!(r#"{{"labels":"{plain}"}}"#), "expected"),
+    ] {
+        let curl = "curl -s --noproxy '*' -H 'Content-Type: application/json'";
+        let url = format!("http://{}/v1/locks/a/take", service.address);
+        let answer = service.world.shell(&format!("{curl} -d '{body}' {url}")).stdout;
+        assert!(answer.len() < 1_500, "{} bytes", answer.len());
+        assert!(answer.contains(ending) && !answer.contains("tulip77"), "{answer}");
+    }
+}
+
 /// Without files, the service could neither renew the leases that it has nor answer a probe.
 #[test]
 #[ignore = "needs curl"]

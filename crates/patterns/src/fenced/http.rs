@@ -9,10 +9,8 @@
 // **Requests that wait for one resource are tasks in a queue,** and only the first one asks for the record that
 // processes share. Rejected: a blocking thread for each, since some hundred requests for one resource would delay the
 // requests for all others.
-//
-// **A path with escapes has two records:** that of the decoded path, which all its spellings share, and that of the
-// spelling itself, in which 0.1.9 has stored its fences. Rejected: renaming the old records, since they don't say
-// whether they belong to a path or to a name from `resource`.
+
+mod records;
 
 use std::{
     fmt, io,
@@ -32,11 +30,11 @@ use fencepost_core::{
     per_lock::PerLock,
 };
 use http::{Method, Request, Response, StatusCode, request::Parts};
-use percent_encoding::percent_decode_str;
 use tokio::{sync::OwnedMutexGuard, task::JoinError};
 use tower_layer::Layer;
 use tower_service::Service;
 
+use self::records::RecordName;
 use super::{Refused, STEP_WITHIN, record::Record};
 use crate::file_lock;
 
@@ -101,7 +99,7 @@ pub struct FencingLayer {
 }
 
 /// Names the records that a request must pass, in the order in which it locks them.
-type RecordsOf = dyn Fn(&Parts) -> Vec<String> + Send + Sync;
+type RecordsOf = dyn Fn(&Parts) -> Vec<RecordName> + Send + Sync;
 
 /// Exclusive access to a resource: its locked record, and the head of its queue. The record is dropped first.
 struct Admitted {
@@ -128,7 +126,8 @@ impl FencingLayer {
     pub fn open(directory: impl Into<PathBuf>) -> io::Result<Self> {
         let directory = directory.into();
         std::fs::create_dir_all(&directory)?;
-        Ok(Self { directory: directory.into(), queues: Arc::default(), records_of: Arc::new(records_of_path) })
+        let records_of = Arc::new(|request: &Parts| records::of_path(request.uri.path()));
+        Ok(Self { directory: directory.into(), queues: Arc::default(), records_of })
     }
 
     /// Sets the function that decides which resource a request belongs to.
@@ -136,7 +135,7 @@ impl FencingLayer {
     /// It must return the same name for all requests that touch the same data. A name can have up to 200 bytes, where
     /// each byte other than a letter, a digit, `-` or `_` counts as three.
     pub fn resource(mut self, of: impl Fn(&Parts) -> String + Send + Sync + 'static) -> Self {
-        self.records_of = Arc::new(move |request| vec![of(request)]);
+        self.records_of = Arc::new(move |request| vec![RecordName::new(of(request))]);
         self
     }
 
@@ -161,8 +160,8 @@ impl FencingLayer {
         Ok(Some(admitted))
     }
 
-    async fn admit_to(&self, record: &str, fence: Fence, until: Moment) -> Result<Admitted, Denied> {
-        let name = file_lock::file_name(record).map_err(|_| Denied::Unnamed)?;
+    async fn admit_to(&self, record: &RecordName, fence: Fence, until: Moment) -> Result<Admitted, Denied> {
+        let name = record.file_stem().map_err(|_| Denied::Unnamed)?;
         let queue = self.queues.get(&LockName::new(&name).map_err(|_| Denied::Unnamed)?);
         let turn = tokio::select! {
             biased;
@@ -170,12 +169,11 @@ impl FencingLayer {
             () = BootClock.sleep_until(until) => return Err(Denied::Broken(file_lock::timed_out().into())),
         };
 
-        let path: Arc<Path> = self.directory.join(name + ".fence").into();
         let mut pauses = Backoff::new(Duration::from_micros(500), Duration::from_millis(10));
         loop {
             match tokio::task::spawn_blocking({
-                let path = path.clone();
-                move || lock_and_advance(&path, fence)
+                let (record, directory) = (record.clone(), self.directory.clone());
+                move || record.lock_and_advance(&directory, fence)
             })
             .await
             {
@@ -189,26 +187,6 @@ impl FencingLayer {
             }
         }
     }
-}
-
-/// Returns the decoded path, followed by the request's own spelling if that differs.
-///
-/// An escaped `/` or `%` stays escaped. Decoding twice therefore changes nothing, so no request's second record is
-/// another's first, and two requests cannot wait for each other.
-fn records_of_path(request: &Parts) -> Vec<String> {
-    let spelled = request.uri.path();
-    let decode = |segment| percent_decode_str(segment).decode_utf8_lossy().replace('%', "%25").replace('/', "%2F");
-    let decoded = spelled.split('/').map(decode).collect::<Vec<_>>().join("/");
-    let mut records = vec![decoded, spelled.to_owned()];
-    records.dedup();
-    records
-}
-
-/// Locks the record and advances it to this fence, or returns `None` if it is locked. Blocks until the disk has synced.
-fn lock_and_advance(path: &Path, fence: Fence) -> Result<Option<Record>, Refused<io::Error>> {
-    let Some(mut record) = Record::lock_if_free(path)? else { return Ok(None) };
-    record.advance(fence)?;
-    Ok(Some(record))
 }
 
 /// Why a request is not passed on.

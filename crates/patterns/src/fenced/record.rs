@@ -68,6 +68,11 @@ impl Record {
         Ok(Self { file, seen, next })
     }
 
+    #[cfg(feature = "http")]
+    pub(super) fn seen(&self) -> Option<Fence> {
+        self.seen
+    }
+
     /// Rejects an older fence. Syncs a newer one to the disk before it returns.
     pub(super) fn advance(&mut self, fence: Fence) -> Result<(), Refused<io::Error>> {
         match self.seen {

@@ -127,13 +127,70 @@ async fn f1_all_spellings_of_a_path_share_a_fence() {
 #[tokio::test(flavor = "multi_thread")]
 async fn f1_a_fence_that_was_stored_for_a_spelling_still_counts() {
     let directory = tempfile::tempdir().unwrap();
-    let digits = format!("{:020}", 5);
-    let record = format!("{digits} {:08x}\n", crc32fast::hash(digits.as_bytes()));
-    std::fs::write(directory.path().join("%2Fa%2540b.fence"), record).unwrap();
+    store_fence(directory.path(), "%2Fa%2540b.fence", 5);
 
     let address = serve(directory.path(), Document::default()).await;
     let (status, seen, _) = ask(&address, "PUT", "/a%40b", &["4"], "").await;
     assert_eq!((status, seen.as_str()), (412, "5"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_paths_that_are_not_utf8_have_their_own_fences() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = serve(directory.path(), Document::default()).await;
+    for (path, token, status, seen) in [
+        ("/caf%E9", "9", 200, ""),
+        ("/caf%E8", "3", 200, ""),
+        ("/caf%e8", "4", 200, ""),
+        ("/%63af%E8", "3", 412, "4"),
+        ("/caf%e9", "8", 412, "9"),
+        ("/%E9/%2F", "9", 200, ""),
+        ("/%E8/%2F", "2", 200, ""),
+        ("/%E8/%2f", "1", 412, "2"),
+    ] {
+        let response = ask(&address, "PUT", path, &[token], "").await;
+        assert_eq!((response.0, response.1.as_str()), (status, seen), "{path} with {token}");
+    }
+}
+
+/// The record in which 0.2.0 keeps the fence of both `/caf%E9` and `/caf%E8`, in any spelling.
+const SHARED_RECORD: &str = "%2Fcaf%EF%BF%BD.fence";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_a_path_that_is_not_utf8_shares_its_records_with_the_last_release() {
+    let directory = tempfile::tempdir().unwrap();
+    let address = serve(directory.path(), Document::default()).await;
+    let status = async |path: &str, token: &str| ask(&address, "PUT", path, &[token], "").await.0;
+
+    // What 0.2.0 stores for `/caf%e9` with the fence 9.
+    store_fence(directory.path(), SHARED_RECORD, 9);
+    store_fence(directory.path(), "%2Fcaf%25e9.fence", 9);
+    assert_eq!((status("/caf%E9", "8").await, status("/caf%E8", "8").await), (412, 200));
+
+    // For `/caf%e8` with the same fence, it leaves the shared record as it is.
+    store_fence(directory.path(), "%2Fcaf%25e8.fence", 9);
+    assert_eq!(status("/caf%E8", "8").await, 412);
+
+    assert_eq!(status("/caf%E8", "12").await, 200);
+    let shared = std::fs::read_to_string(directory.path().join(SHARED_RECORD)).unwrap();
+    assert!(shared.contains(&format!("{:020} ", 12)), "0.2.0 would accept an older fence under another spelling");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn f1_the_last_release_waits_for_a_request_whose_path_is_not_utf8() {
+    let directory = tempfile::tempdir().unwrap();
+    store_fence(directory.path(), SHARED_RECORD, 9);
+    let gate = Arc::new(Gate::default());
+    let address = serve(directory.path(), Document { gate: Some(gate.clone()), ..Document::default() }).await;
+
+    let _request = send(&address, "PUT", "/caf%E8", &["3"], "").await;
+    tokio::time::timeout(Duration::from_secs(10), gate.entered.notified()).await.expect("the request is passed on");
+    assert!(std::fs::File::open(directory.path().join(SHARED_RECORD)).unwrap().try_lock().is_err());
+}
+
+fn store_fence(directory: &Path, record: &str, fence: u64) {
+    let digits = format!("{fence:020}");
+    std::fs::write(directory.join(record), format!("{digits} {:08x}\n", crc32fast::hash(digits.as_bytes()))).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

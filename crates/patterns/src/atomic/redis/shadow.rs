@@ -1,10 +1,12 @@
-//! A key that is built beside another one and replaces it in one step.
+//! A key that is built beside another one and replaces it in one step, but only if it is complete.
 //!
-//! # Design
+//! The server can lose a part of a build in two ways, and neither makes a write fail. Each has its own detector, because
+//! the other one cannot see it:
 //!
-//! **Each write sets a bit of its own in a second key, as its receipt.** A crash or a failover can bring back an older
-//! shadow, and a pool hides that from the writer. The receipts go back with the shadow, so the swap finds the gap.
-//! Rejected: a counter, in which a write whose reply was lost would make up for a write that the server has lost.
+//! | the loss | its cause | the detector |
+//! |---|---|---|
+//! | the key goes back to an older state | a crash or a failover, which a pool hides from the writer | [`Receipts`] |
+//! | the key vanishes, and the next write starts a new one | an expiry or an eviction, which can spare the receipts | [`Presence`] |
 
 use std::{
     collections::BTreeSet,
@@ -18,6 +20,8 @@ use redis::{Pipeline, RedisError, RedisResult, ServerErrorKind, Value, aio::Conn
 use crate::{keys::beside, script::Script};
 
 static SWAP: LazyLock<Script> = LazyLock::new(|| Script::new(include_str!("../../scripts/swap.lua")));
+/// Two of the replies of swap.lua.
+const NOT_SWAPPED: u8 = 0;
 const SWAPPED_UNCHECKED: u8 = 2;
 
 /// How long a [`Shadow`] is kept after its last write, so that an abandoned one cleans itself up.
@@ -61,22 +65,42 @@ pub struct Shadow {
     build: Mutex<Build>,
 }
 
-/// The writes since the last `publish`.
+/// What is known about the writes since the last `publish`.
 #[derive(Clone, Debug, Default)]
 struct Build {
     /// Names the key of the receipts, so that those of an earlier build never count.
     number: u64,
-    writes: u64,
-    /// The writes that are under way, have failed or were dropped. The caller cannot rely on them.
+    receipts: Receipts,
+    presence: Presence,
+}
+
+/// Detects a key that has gone back to an older state.
+///
+/// Each write sets a bit of its own in a second key, in the same transaction. Those bits go back with the shadow, so
+/// swap.lua finds fewer than were sent. Rejected: a counter, in which a write whose reply was lost would make up for a
+/// write that the server has lost.
+#[derive(Clone, Debug, Default)]
+struct Receipts {
+    /// How many writes were sent, which is also the number of the latest one's bit.
+    sent: u64,
+    /// The writes that are under way, have failed or were dropped. The caller cannot rely on them, so their bits may be
+    /// missing.
     unacknowledged: BTreeSet<u64>,
-    /// Whether the server has denied a receipt.
-    is_unchecked: bool,
-    /// Whether the key existed after the last write.
-    has_content: bool,
-    /// Whether the key has expired between two writes, so that it lacks a part.
-    is_partial: bool,
-    /// How many writes have created the key, minus those that have emptied it. More than one means that the server has
-    /// removed it in between, in whichever order concurrent writes were answered.
+    /// Whether the server has denied a receipt, which turns this detector off.
+    are_denied: bool,
+}
+
+/// Detects a key that has vanished during the build, by watching whether it exists before and after each write.
+///
+/// A write may empty the key itself, as `HDEL` of the last field does, so a missing key alone proves nothing.
+#[derive(Clone, Debug, Default)]
+struct Presence {
+    /// Whether the key existed after the latest write that was answered. The next write then expects to find it.
+    is_expected: bool,
+    /// Whether a write has not found the key that it expected.
+    was_missed: bool,
+    /// How many writes have created the key, minus those that have emptied it. Concurrent writes all begin before any
+    /// of them expects the key, so only this sum shows that two have created it, in whichever order they were answered.
     creations: i64,
 }
 
@@ -111,13 +135,11 @@ impl Shadow {
         connection: &mut C,
         fill: impl FnOnce(&mut Pipeline, &str),
     ) -> RedisResult<()> {
-        let had_content = self.lock_build().has_content;
-        // A request of its own. If the reply to the pipeline is lost, a repeat would find the key that the pipeline has
-        // created again, and miss the expiry.
-        if had_content
-            && !redis::cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs()).query_async::<bool>(connection).await?
-        {
-            self.lock_build().is_partial = true;
+        // This check is a request of its own. If the reply to the pipeline is lost, a repeat would find the key that the
+        // pipeline has created again, and miss the expiry.
+        let expects_key = self.lock_build().presence.is_expected;
+        if expects_key && !self.prolong(connection).await? {
+            self.lock_build().presence.was_missed = true;
         }
 
         let mut pipeline = redis::pipe();
@@ -128,10 +150,10 @@ impl Shadow {
 
         let existed = replies.first() == Some(&Value::Int(1));
         let exists = replies.last() == Some(&Value::Int(1));
-        let mut build = self.lock_build();
-        build.is_partial |= had_content && !existed;
-        build.has_content = exists;
-        build.creations += i64::from(exists) - i64::from(existed);
+        let presence = &mut self.lock_build().presence;
+        presence.was_missed |= expects_key && !existed;
+        presence.creations += i64::from(exists) - i64::from(existed);
+        presence.is_expected = exists;
         Ok(())
     }
 
@@ -144,21 +166,21 @@ impl Shadow {
     /// # Cancel safety
     /// If you drop the future, the key may or may not have been replaced. If it was, a second call returns `false`.
     pub async fn publish<C: ConnectionLike>(&self, connection: &mut C) -> RedisResult<bool> {
-        let build = self.lock_build().clone();
-        let receipts = self.receipts();
-        let reply: u8 = if build.is_partial || build.creations > 1 {
-            redis::cmd("DEL").arg(&self.key).arg(&receipts).exec_async(connection).await?;
-            0
+        let Build { number, receipts, presence } = self.lock_build().clone();
+        let receipts_key = self.receipts_key();
+        let reply = if presence.has_vanished() {
+            redis::cmd("DEL").arg(&self.key).arg(&receipts_key).exec_async(connection).await?;
+            NOT_SWAPPED
         } else {
-            let writes = if build.is_unchecked { 0 } else { build.writes };
-            SWAP.on(&[&self.key, &self.of, &receipts]).arg(writes).arg(&build.unacknowledged).invoke(connection).await?
+            let keys: [&str; 3] = [&self.key, &self.of, &receipts_key];
+            SWAP.on(&keys).arg(receipts.to_check()).arg(&receipts.unacknowledged).invoke(connection).await?
         };
 
-        if build.is_unchecked || reply == SWAPPED_UNCHECKED {
+        if receipts.are_denied || reply == SWAPPED_UNCHECKED {
             warn_of_no_receipts();
         }
-        *self.lock_build() = Build { number: build.number + 1, ..Build::default() };
-        Ok(reply != 0)
+        *self.lock_build() = Build { number: number + 1, ..Build::default() };
+        Ok(reply != NOT_SWAPPED)
     }
 
     /// Deletes the shadow without publishing it.
@@ -166,7 +188,12 @@ impl Shadow {
     /// # Cancel safety
     /// If you drop the future and the shadow was not deleted, it expires by itself.
     pub async fn discard<C: ConnectionLike>(self, connection: &mut C) -> RedisResult<()> {
-        redis::cmd("DEL").arg(&self.key).arg(self.receipts()).query_async(connection).await
+        redis::cmd("DEL").arg(&self.key).arg(self.receipts_key()).query_async(connection).await
+    }
+
+    /// Keeps the shadow for another [`SHADOW_LASTS`], and returns whether it exists.
+    async fn prolong<C: ConnectionLike>(&self, connection: &mut C) -> RedisResult<bool> {
+        redis::cmd("EXPIRE").arg(&self.key).arg(SHADOW_LASTS.as_secs()).query_async(connection).await
     }
 
     /// Sends the transaction of a write, and adds its receipt if the server allows that.
@@ -175,30 +202,30 @@ impl Shadow {
         connection: &mut C,
         write: &Pipeline,
     ) -> RedisResult<Vec<Value>> {
-        if self.lock_build().is_unchecked {
+        if self.lock_build().receipts.are_denied {
             return write.query_async(connection).await;
         }
 
-        let number = self.lock_build().begin_write();
-        let receipts = self.receipts();
+        let number = self.lock_build().receipts.begin_write();
+        let receipts_key = self.receipts_key();
         let mut both = write.clone();
-        both.cmd("SETBIT").arg(&receipts).arg(number).arg(1).ignore();
-        both.cmd("EXPIRE").arg(&receipts).arg(SHADOW_LASTS.as_secs()).ignore();
+        both.cmd("SETBIT").arg(&receipts_key).arg(number).arg(1).ignore();
+        both.cmd("EXPIRE").arg(&receipts_key).arg(SHADOW_LASTS.as_secs()).ignore();
 
         let replies = match both.query_async(connection).await {
             Err(error) if is_denied(&error) => {
                 let replies = write.query_async(connection).await?;
-                self.lock_build().is_unchecked = true;
+                self.lock_build().receipts.are_denied = true;
                 replies
             }
             replies => replies?,
         };
-        self.lock_build().unacknowledged.remove(&number);
+        self.lock_build().receipts.unacknowledged.remove(&number);
         Ok(replies)
     }
 
-    /// The key of the receipts. It begins with the shadow's key, so the same pattern of an ACL covers it.
-    fn receipts(&self) -> String {
+    /// The name begins with the shadow's key, so the same pattern of an ACL covers it.
+    fn receipts_key(&self) -> String {
         format!("{}:receipts:{}", self.key, self.lock_build().number)
     }
 
@@ -207,12 +234,23 @@ impl Shadow {
     }
 }
 
-impl Build {
+impl Receipts {
     /// Returns the number of the write.
     fn begin_write(&mut self) -> u64 {
-        self.writes += 1;
-        self.unacknowledged.insert(self.writes);
-        self.writes
+        self.sent += 1;
+        self.unacknowledged.insert(self.sent);
+        self.sent
+    }
+
+    /// How many bits swap.lua must find. With 0, it skips the check.
+    fn to_check(&self) -> u64 {
+        if self.are_denied { 0 } else { self.sent }
+    }
+}
+
+impl Presence {
+    fn has_vanished(&self) -> bool {
+        self.was_missed || self.creations > 1
     }
 }
 

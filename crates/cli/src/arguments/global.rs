@@ -158,6 +158,12 @@ impl Global {
         self.store.as_deref()
     }
 
+    /// The text of `--store`, if it is on the command line. Another call then needs it too, to reach the same store.
+    #[cfg(any(feature = "postgres", feature = "mysql"))]
+    pub(crate) fn store_flag(&self) -> Option<&str> {
+        self.store.as_deref().filter(|_| self.choice.by_flag)
+    }
+
     /// The store's URL, if the flag, the variable or the configuration file gives one.
     pub(crate) fn configured_store(&self) -> Result<Option<&str>, Ending> {
         let configured =

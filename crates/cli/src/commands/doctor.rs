@@ -1,6 +1,14 @@
 //! `fencepost doctor`: what a store really promises with its current settings. Each store has its own checks. This
-//! module adds a trial lock, and prints the findings.
+//! module adds a trial lock and the state of the strict tables, and prints the findings.
 
+#[cfg(any(feature = "postgres", feature = "mysql"))]
+mod strict_tables;
+#[cfg(not(any(feature = "postgres", feature = "mysql")))]
+mod strict_tables {
+    pub(super) fn findings(_: &crate::arguments::Global) -> impl Future<Output = Vec<super::Finding>> {
+        std::future::ready(Vec::new())
+    }
+}
 mod trial;
 
 use std::time::Duration;
@@ -9,7 +17,9 @@ use clap::{Args, ValueEnum};
 use fencepost::{
     Efficiency, Error, LockName, Locks,
     capabilities::{Class, FenceSource},
+    registry,
     store::diagnosis::{self, Finding, Severity},
+    url::StoreUrl,
 };
 use serde::Serialize;
 
@@ -82,14 +92,19 @@ pub(crate) fn doctor(global: &Global, args: &Doctor) -> Ending {
 
     // Runs in a process like that of `run`, so that a login fails here if it fails there.
     trial.locked_command(global).supervise(async |supervisor| {
-        let locks = supervisor
-            .open_with(WaitTimeout::begin(Some(Duration::ZERO)), |builder| builder.for_inspection())
-            .await
-            .map_err(|ending| ending.adding_any(global.store_used().map(|used| format!("the store is {used}"))))?;
-        let diagnosis = supervisor.unless_interrupted(Diagnosis::of(global, &locks, &trial)).await;
-        locks.close().await;
+        let one_attempt = WaitTimeout::begin(Some(Duration::ZERO));
+        let diagnosis = match supervisor.open_with(one_attempt, |builder| builder.for_inspection()).await {
+            Ok(locks) => {
+                let diagnosis = supervisor.unless_interrupted(Diagnosis::of(global, &locks, &trial)).await;
+                locks.close().await;
+                diagnosis??
+            }
+            Err(failure) => match supervisor.unless_interrupted(Diagnosis::without_locks(global, &failure)).await? {
+                Some(diagnosis) => diagnosis,
+                None => return Err(failure.adding_any(global.store_used().map(|used| format!("the store is {used}")))),
+            },
+        };
 
-        let diagnosis = diagnosis??;
         let printed = global.show(&diagnosis, Diagnosis::for_people);
         let passes = match args.need {
             Some(need) => need.is_met_by(diagnosis.class),
@@ -124,6 +139,7 @@ impl Diagnosis {
     async fn of(global: &Global, locks: &Locks<Efficiency>, trial: &Trial) -> Result<Self, Error> {
         let mut findings = locks.store().diagnose().await?;
         trial.add_to(&mut findings, global, locks).await;
+        findings.extend(strict_tables::findings(global).await);
         let facts = locks.capabilities();
         let no_fence = match facts.fence {
             FenceSource::None(why) => Some(why),
@@ -137,6 +153,30 @@ impl Diagnosis {
             scope: facts.scope,
             no_fence,
             findings,
+        })
+    }
+
+    /// Reports the strict tables of a database that is not set up for locks, since those can be in another store.
+    /// `None` if there is nothing to add to the `failure` of opening it.
+    async fn without_locks(global: &Global, failure: &Ending) -> Option<Self> {
+        if failure.exit_code != exit::UNSUPPORTED {
+            return None;
+        }
+        let tables = strict_tables::findings(global).await;
+        if tables.iter().all(|finding| finding.severity == Severity::Unseen) {
+            return None;
+        }
+
+        let cause = Finding::ok("open", "this database does not open as a store of locks")
+            .matters(Severity::Unusable, failure.message.clone()?);
+        Some(Self {
+            store: registry::capabilities_of(&StoreUrl::parse(&global.store().ok()?).ok()?)?.store,
+            store_used: global.store_used(),
+            class: None,
+            cannot_see: Vec::new(),
+            scope: "",
+            no_fence: None,
+            findings: [cause].into_iter().chain(tables).collect(),
         })
     }
 

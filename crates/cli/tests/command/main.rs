@@ -48,6 +48,7 @@ mod stderr;
 mod stored_data;
 mod stores;
 mod storm;
+mod strict_tables;
 mod terminal;
 mod three_hosts;
 mod together;

@@ -152,6 +152,25 @@ impl fmt::Display for Finding {
     }
 }
 
+/// What a SQL store has found out about one of the user's strict tables. Only the CLI can word the command for it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TableCheck {
+    /// An installation would change nothing.
+    UpToDate,
+    /// The table needs a refresh.
+    Outdated {
+        /// Its name, as `fence-table` takes it.
+        table: String,
+        /// The column of its fences.
+        column: String,
+        /// The role that may refresh it, on a server where tables have one.
+        owner: Option<String>,
+    },
+    /// The client could not check a table, and this text says which and why.
+    Unchecked(String),
+}
+
 /// The class that these findings leave to a store of the `declared` class. `None` if clients cannot take locks.
 pub fn class(declared: Class, findings: &[Finding]) -> Option<Class> {
     match findings.iter().map(|finding| finding.severity).max() {

@@ -9,6 +9,7 @@ mod installed;
 mod schema;
 mod script;
 mod strict;
+mod survey;
 
 use fencepost_core::error::Error;
 
@@ -16,6 +17,7 @@ use self::schema::named;
 pub use self::{
     schema::NO_FENCE,
     strict::{StrictTable, WRONG_LOCK},
+    survey::check_strict_tables,
 };
 
 /// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.

@@ -4,6 +4,7 @@
 //! check every write against it, whichever driver or ORM sends it.
 
 mod strict;
+mod survey;
 
 use std::fmt;
 
@@ -14,7 +15,10 @@ use fencepost_core::{
 use tokio_postgres::{GenericClient, Row, error::SqlState};
 
 use self::strict::quoted;
-pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
+pub use self::{
+    strict::{NO_FENCE, StrictTable, WRONG_LOCK},
+    survey::check_strict_tables,
+};
 use crate::session::Parameter;
 
 /// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.

@@ -31,10 +31,18 @@ pub(super) async fn is_up_to_date(
     script: &Script<'_>,
     triggers: &[Trigger],
 ) -> Result<bool, Failure> {
-    Ok(has_our_triggers(triggers, script)
-        && !connection.call(script.is_prepared()).await?.rows.is_empty()
+    Ok(has_current_definitions(connection, script, triggers).await?
         && !has_lost_definer(connection, script).await?
         && shows_transactions(connection).await?)
+}
+
+/// The part of [`is_up_to_date`] that only reads the catalog.
+pub(super) async fn has_current_definitions(
+    connection: &Connection,
+    script: &Script<'_>,
+    triggers: &[Trigger],
+) -> Result<bool, Failure> {
+    Ok(has_our_triggers(triggers, script) && !connection.call(script.is_prepared()).await?.rows.is_empty())
 }
 
 /// Each of our triggers must run last for its event, as it does after an installation, so that it sees the final row.

@@ -161,9 +161,8 @@ impl StrictTable {
         let connection = Connection::new(config, BootClock::shared())?;
 
         let installed = async {
-            let key = if self.key.is_empty() { self.primary_key(&connection).await? } else { self.key.clone() };
             let triggers = read_triggers(&connection, &self.table).await?;
-            let table = Self { key, ..self.with_kept_lock(&triggers) };
+            let table = self.completed(&connection, &triggers).await?;
             if is_up_to_date(&connection, &table.script(), &triggers).await? {
                 return Ok(());
             }
@@ -210,6 +209,12 @@ impl StrictTable {
         removed.map_err(|failure| url.redact(table_error(failure)))
     }
 
+    /// Fills in what the caller has left to the server: the key, and the lock that the `triggers` declare.
+    pub(super) async fn completed(&self, connection: &Connection, triggers: &[Trigger]) -> Result<Self, Failure> {
+        let key = if self.key.is_empty() { self.primary_key(connection).await? } else { self.key.clone() };
+        Ok(Self { key, ..self.with_kept_lock(triggers) })
+    }
+
     async fn primary_key(&self, connection: &Connection) -> Result<Vec<String>, Failure> {
         let query = format!(
             "SELECT column_name FROM information_schema.statistics WHERE table_schema = DATABASE() \
@@ -229,7 +234,7 @@ impl StrictTable {
         }
     }
 
-    fn script(&self) -> Script<'_> {
+    pub(super) fn script(&self) -> Script<'_> {
         Script {
             table: &self.table,
             column: &self.column,

@@ -6,12 +6,12 @@
 //! and only a call with a secret pays for the second start. Rejected: overwriting the arguments in memory, which needs
 //! `unsafe` code that differs between C libraries.
 
-use std::{env, ffi::OsString, io, os::unix::process::CommandExt, process::Command};
+use std::{ffi::OsString, io, os::unix::process::CommandExt};
 
 use fencepost::url::StoreUrl;
 use nix::sys::signal::SigSet;
 
-use crate::os::fork;
+use crate::os::{self, fork};
 
 /// Returns only if `words` have no such secret, or with an error. The flag keeps the rest of its URL, by which
 /// [`Global::note_sources`](crate::arguments::Global::note_sources) recognises the variable.
@@ -30,8 +30,8 @@ pub(super) fn restart_without_it(words: &[OsString]) -> io::Result<()> {
     }
     let Some(url) = secret_url else { return Ok(()) };
 
-    let mut program = Command::new(env::current_exe()?);
-    program.arg0(&hidden[0]).args(&hidden[1..]).env("FENCEPOST_STORE", url);
+    let mut program = os::this_program()?;
+    program.args(&hidden[1..]).env("FENCEPOST_STORE", url);
     fork::start_with_signals_as_found(&mut program, SigSet::thread_get_mask()?);
     Err(program.exec())
 }

@@ -9,9 +9,15 @@ pub(crate) mod writers;
 
 use std::{
     convert::Infallible,
-    ffi::CStr,
-    io,
-    os::{fd::OwnedFd, linux::net::SocketAddrExt, unix::net::SocketAddr},
+    env,
+    ffi::{CStr, OsStr},
+    fs, io,
+    os::{
+        fd::OwnedFd,
+        linux::net::SocketAddrExt,
+        unix::{ffi::OsStrExt, net::SocketAddr, process::CommandExt},
+    },
+    process::Command,
     time::Duration,
 };
 
@@ -40,7 +46,7 @@ pub(super) fn die_with_parent() -> Result<(), Errno> {
 }
 
 pub(super) fn check_single_thread() -> io::Result<()> {
-    let tasks = std::fs::read_dir("/proc/self/task").map_err(|error| match error.kind() {
+    let tasks = fs::read_dir("/proc/self/task").map_err(|error| match error.kind() {
         io::ErrorKind::NotFound => io::Error::other("/proc is not mounted here; mount it"),
         _ => error,
     })?;
@@ -66,6 +72,25 @@ pub(crate) async fn keep_reaping() -> Infallible {
         }
     }
     std::future::pending().await
+}
+
+/// A command that starts this program as it was started, but without its arguments.
+///
+/// After `ld.so --library-path lib fencepost`, the executable is the loader, and only the kernel's copy of the command
+/// line has the words before the program's own.
+pub(crate) fn this_program() -> io::Result<Command> {
+    // A memfd or a deleted file has no path. The link is the second choice, since the process would be named `exe`.
+    let executable = Some(env::current_exe()?).filter(|path| path.exists());
+    let mut command = Command::new(executable.unwrap_or_else(|| "/proc/self/exe".into()));
+
+    let line = fs::read("/proc/self/cmdline")?;
+    let mut words = Vec::from_iter(line.strip_suffix(b"\0").unwrap_or(&line).split(|byte| *byte == 0));
+    let arguments = env::args_os().len().saturating_sub(1);
+    words.truncate(words.len().saturating_sub(arguments));
+    if let Some((name, loader_words)) = words.split_first() {
+        command.arg0(OsStr::from_bytes(name)).args(loader_words.iter().map(|word| OsStr::from_bytes(word)));
+    }
+    Ok(command)
 }
 
 /// Names this process in listings that do not show the command line.

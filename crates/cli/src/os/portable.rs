@@ -7,7 +7,16 @@ pub(crate) mod raw_signals;
 pub(crate) mod tree;
 pub(crate) mod writers;
 
-use std::{convert::Infallible, ffi::CStr, io, os::unix::net::SocketAddr, thread, time::Duration};
+use std::{
+    convert::Infallible,
+    env,
+    ffi::CStr,
+    io,
+    os::unix::{net::SocketAddr, process::CommandExt},
+    process::Command,
+    thread,
+    time::Duration,
+};
 
 use fencepost::clock::{self, BootClock, Clock, Moment};
 use rustix::{
@@ -38,6 +47,12 @@ pub(super) fn check_single_thread() -> io::Result<()> {
 /// Without a subreaper, this process inherits no orphans.
 pub(crate) async fn keep_reaping() -> Infallible {
     std::future::pending().await
+}
+
+pub(crate) fn this_program() -> io::Result<Command> {
+    let mut command = Command::new(env::current_exe()?);
+    command.arg0(env::args_os().next().unwrap_or_default());
+    Ok(command)
 }
 
 pub(crate) fn set_process_name(_name: &CStr) -> io::Result<()> {

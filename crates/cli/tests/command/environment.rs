@@ -119,6 +119,30 @@ fn no_process_keeps_the_password_of_the_store_in_its_command_line() {
     }
 }
 
+#[test]
+#[cfg(not(fencepost_portable))]
+#[ignore = "needs Redis, Python"]
+fn the_password_is_also_hidden_under_an_explicit_loader_and_in_a_program_without_a_file() {
+    let (server, world) = World::on_redis(&[]);
+    server.cli(&["CONFIG", "SET", "requirepass", "tulip77"]);
+    let from_memory = "import os, shutil, sys
+memory = os.memfd_create('fencepost')
+with open(os.environ['FENCEPOST'], 'rb') as program, open(memory, 'wb', closefd=False) as copy:
+    shutil.copyfileobj(program, copy)
+os.execve(memory, sys.argv[1:], os.environ)";
+    for start in [
+        r#"$(ldd $FENCEPOST | grep -o '/[^ ]*/ld-[^ ]*') --library-path '' $FENCEPOST"#,
+        r#"python3 -c "$FROM_MEMORY" fencepost"#,
+    ] {
+        // The guardian is the command's parent, and has the command line of `fencepost`.
+        let script = format!(r#"exec {start} --store "$URL" run a -- sh -c 'cat /proc/$PPID/cmdline' ''"#);
+        let mut command = world.program("sh", &["-c", &script]);
+        command.env("URL", format!("redis://:tulip77@{}", server.address())).env("FROM_MEMORY", from_memory);
+        let line = finish(&mut command).with_code(0).stdout;
+        assert!(line.contains("\0--store\0") && !line.contains("tulip77"), "{start}: {line}");
+    }
+}
+
 /// A pipe stays a pipe. `consul lock` needs `-pass-stdin` for that:
 /// <https://developer.hashicorp.com/consul/commands/lock>.
 #[test]

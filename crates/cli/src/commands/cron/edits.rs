@@ -164,7 +164,7 @@ impl Outline {
     }
 
     fn runs_the_same_as(&self, other: &Self) -> bool {
-        self.subject.as_ref().zip(other.subject.as_ref()).is_none_or(|(own, others)| own == others)
+        self.subject.is_some() && self.subject == other.subject
     }
 
     fn is_a_version_of(&self, other: &Self) -> bool {

@@ -63,14 +63,15 @@ fn a_similar_line_alone_does_not_relate_the_files_of_two_hosts() {
 }
 
 #[test]
-fn a_version_in_an_older_record_keeps_its_hosts_and_its_edits() {
+fn a_version_in_an_older_record_keeps_its_hosts_and_is_replaced_only_by_the_same_command() {
     let version = |lines| Version::of(&crontab(lines));
     let unchanged = version("@daily sh cleanup 30");
     let name = unchanged.0.keys().next().unwrap();
     let stored = serde_json::json!({"jobs": {name: {"default_name": name, "schedule": "@daily"}}, "hosts": ["a"]});
     let stored: Stored = serde_json::from_value(stored).unwrap();
 
-    assert_eq!(stored.jobs.edits(&version("@daily sh cleanup 60")).len(), 1);
+    assert_eq!(stored.jobs.edits(&version("@daily sh invoices")), []);
+    assert_eq!(stored.jobs.edits(&version("=cleanup; @daily sh cleanup 30")).len(), 1);
     assert_eq!(Stored::after(Some(stored), &unchanged, "b").hosts, ["b", "a"]);
 }
 

@@ -218,7 +218,9 @@ impl Schedule {
         Some(if is_early { next } else { latest })
     }
 
-    pub(crate) fn is_zone_implied(&self) -> bool {
+    /// For `fencepost cron`: whether the zone is this host's, because nobody has named one.
+    #[doc(hidden)]
+    pub fn is_zone_implied(&self) -> bool {
         self.is_zone_implied
     }
 

@@ -6,6 +6,7 @@
 //! `fencepost_jobs_readable` shows the outage. Rejected: asking the store for each probe, as the service does.
 
 use std::{
+    collections::BTreeSet,
     io,
     net::SocketAddr,
     sync::{Arc, OnceLock},
@@ -18,7 +19,10 @@ use fencepost::{
 };
 use fencepost_core::task;
 use futures_util::future::BoxFuture;
-use tokio::{sync::Mutex, task::JoinSet};
+use tokio::{
+    sync::{Mutex, watch},
+    task::JoinSet,
+};
 
 use crate::{
     jobs::metrics::{self, READ_WITHIN},
@@ -36,8 +40,15 @@ pub struct CronProbes {
 
 #[derive(Debug, Default)]
 struct State {
-    /// Set when the host is ready. Scrapes take turns, since this client also renews the leases of the jobs.
-    locks: OnceLock<Mutex<Locks<Efficiency>>>,
+    ready: OnceLock<Ready>,
+}
+
+/// What the probes know of a host that can use its store.
+#[derive(Debug)]
+struct Ready {
+    /// Scrapes take turns, since this client also renews the leases of the jobs.
+    locks: Mutex<Locks<Efficiency>>,
+    refused_jobs: watch::Receiver<BTreeSet<String>>,
 }
 
 impl CronProbes {
@@ -58,9 +69,9 @@ impl CronProbes {
         self.address
     }
 
-    /// From now on, the host is ready, and the metrics come from this store.
-    pub fn set_ready(&self, locks: &Locks<Efficiency>) {
-        self.state.locks.get_or_init(|| Mutex::new(locks.clone()));
+    /// From now on, the metrics come from this store, and the host is ready whenever `refused_jobs` is empty.
+    pub fn set_ready(&self, locks: &Locks<Efficiency>, refused_jobs: watch::Receiver<BTreeSet<String>>) {
+        self.state.ready.get_or_init(|| Ready { locks: Mutex::new(locks.clone()), refused_jobs });
     }
 }
 
@@ -73,8 +84,8 @@ impl Pages for State {
         Box::pin(async move {
             match path {
                 "/metrics" => ([metrics::CONTENT_TYPE], self.metrics().await).into_response(),
-                "/readyz" if self.locks.get().is_none() => {
-                    Problem::new(UNAVAILABLE, "this host cannot use the store yet; its log says why").into_response()
+                "/readyz" => {
+                    self.readiness().map(|()| "ok\n").map_err(|why| Problem::new(UNAVAILABLE, why)).into_response()
                 }
                 _ => "ok\n".into_response(),
             }
@@ -83,9 +94,17 @@ impl Pages for State {
 }
 
 impl State {
+    fn readiness(&self) -> Result<(), &'static str> {
+        let ready = self.ready.get().ok_or("this host cannot use the store yet; its log says why")?;
+        if !ready.refused_jobs.borrow().is_empty() {
+            return Err("this host refuses a job because of its time zone; its log says which, and what to do");
+        }
+        Ok(())
+    }
+
     async fn metrics(&self) -> String {
         let reading = async {
-            let locks = self.locks.get()?.lock().await;
+            let locks = self.ready.get()?.locks.lock().await;
             metrics::read(locks.jobs(), None).await.ok()
         };
         metrics::to_text(clock::within(&BootClock, READ_WITHIN, reading).await.flatten(), &BootClock)

@@ -10,9 +10,10 @@
 //! run under the lock. With `--run`, [`manual_run`] performs one at once. [`report`] tells the log, systemd and HTTP
 //! clients how the host is doing, and [`shutdown`] decides which runs a host that stops must wait for.
 //!
-//! **Following changes of the file.** [`edits`] lets an edited line take the place of its old job, if their [`subject`]
-//! or their [`unversioned`] command is the same, and [`retired`] finds the jobs that have left the file without a
-//! successor. [`sharing`] notices if another crontab has one of the jobs.
+//! **Following changes of the file.** [`registration`] brings the store up to date with each version. There, [`edits`]
+//! lets an edited line take the place of its old job, if their [`subject`] or their [`unversioned`] command is the same,
+//! [`retired`] finds the jobs that have left the file without a successor, and [`refusals`] those that this host won't
+//! run. [`sharing`] notices if another crontab has one of the jobs.
 
 mod check;
 mod crontab;
@@ -23,6 +24,8 @@ mod job;
 mod line;
 mod manual_run;
 mod options;
+mod refusals;
+mod registration;
 mod report;
 mod retired;
 mod sharing;
@@ -39,7 +42,6 @@ mod users;
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    future::pending,
     path::{Path, PathBuf},
     pin::pin,
     rc::Rc,
@@ -57,6 +59,7 @@ use self::{
     crontab::{Crontab, Entry},
     host::Host,
     options::Options,
+    registration::Registration,
     report::Report,
     sharing::Sharing,
     source::Source,
@@ -116,9 +119,9 @@ pub(crate) struct Cron {
     watch: bool,
     /// Serve /readyz, /healthz and /metrics at this address
     ///
-    /// Use it for Kubernetes probes and for Prometheus. The host becomes ready once it has written to the store, and
-    /// stays ready during a later outage. Anyone who can reach the address sees the names and states of the jobs, so
-    /// use 127.0.0.1 unless other hosts need it.
+    /// Use it for Kubernetes probes and for Prometheus. The host becomes ready once it has written to the store, unless
+    /// it refuses a job because of its time zone, and stays ready during a later outage. Anyone who can reach the
+    /// address sees the names and states of the jobs, so use 127.0.0.1 unless other hosts need it.
     #[cfg(feature = "serve")]
     #[arg(long, value_name = "ADDRESS:PORT", value_parser = crate::arguments::values::address)]
     http: Option<std::net::SocketAddr>,
@@ -279,7 +282,7 @@ impl Cron {
         }
     }
 
-    /// Opens the store. Then it reports each version of the file.
+    /// Opens the store. Then it registers each version of the file.
     async fn connect(
         &self,
         host: &Host<'_>,
@@ -293,9 +296,10 @@ impl Cron {
                 locks.capabilities().store
             )));
         }
-        let _ = host.locks.set(locks.clone()); // nothing else sets it
-        report.follow(&locks, crontabs, &host.compared).await;
-        pending().await
+        let _ = host.locks.set(locks); // nothing else sets it
+        let registration = Registration::new(host, report, &self.file);
+        let ((), never) = tokio::join!(registration.follow(crontabs), refusals::follow(host));
+        Ok(never)
     }
 }
 

@@ -4,6 +4,7 @@
 //! after its host's next tick, so that a host that is gone leaves no lasting alarm.
 
 use fencepost_core::{
+    clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
     name::LockName,
 };
@@ -37,11 +38,7 @@ impl Jobs {
         if !schedule.is_zone_implied() {
             return Ok(());
         }
-        let mut job = job.clone();
-        job.choose_schedule(now_unix_ms);
-        let Some(zone) = job.time_zone.filter(|zone| schedule.has_other_ticks_in(zone, now_unix_ms)) else {
-            return Ok(());
-        };
+        let Some(zone) = job.clone().zone_with_other_ticks(schedule, now_unix_ms) else { return Ok(()) };
 
         let name = LockName::new(&job.name)?;
         let refusal = Refusal {
@@ -50,7 +47,7 @@ impl Jobs {
             at_unix_ms: now_unix_ms,
             until_unix_ms: schedule.next_tick(now_unix_ms).unwrap_or(now_unix_ms) + ALARM_MS,
         };
-        if job.refusal.is_none_or(|known| known.until_unix_ms + ALARM_MS / 2 < refusal.until_unix_ms) {
+        if job.refusal.as_ref().is_none_or(|known| known.until_unix_ms + ALARM_MS / 2 < refusal.until_unix_ms) {
             self.try_to_save(&name, self.set_refusal(&name, Some(refusal))).await;
         }
 
@@ -63,6 +60,16 @@ impl Jobs {
             "name the zone that you mean, with the line CRON_TZ={zone} in a crontab, with --time-zone {zone}, or with \
              the job's option time_zone or timeZone"
         )))
+    }
+
+    /// For `fencepost cron`: whether a timer with this schedule would refuse the job now. It writes nothing.
+    #[doc(hidden)]
+    pub async fn would_refuse(&self, name: &LockName, schedule: &Schedule) -> Result<bool, Error> {
+        if !schedule.is_zone_implied() {
+            return Ok(false);
+        }
+        let job = self.record::<Job>(name)?.read().await?;
+        Ok(job.and_then(|job| job.zone_with_other_ticks(schedule, wall_unix_ms(&*self.client.clock))).is_some())
     }
 
     /// For the service: a client that names its zone has started, which ends the alarm about an earlier refusal.
@@ -92,6 +99,12 @@ impl Job {
             )
         });
         refused.or_else(|| self.shared_by_crontabs(now_unix_ms))
+    }
+
+    /// The job's zone, if `schedule` has other ticks there than in its own.
+    fn zone_with_other_ticks(mut self, schedule: &Schedule, now_unix_ms: u64) -> Option<String> {
+        self.choose_schedule(now_unix_ms);
+        self.time_zone.filter(|zone| schedule.has_other_ticks_in(zone, now_unix_ms))
     }
 
     /// Ends the alarm about a refusal if a timer that names its zone has started since. A host that still refuses the

@@ -130,6 +130,7 @@ impl Entry {
     pub(super) fn has_schedule_of(&self, other: &Self) -> bool {
         self.schedule.expression() == other.schedule.expression()
             && self.schedule.time_zone() == other.schedule.time_zone()
+            && self.schedule.is_zone_implied() == other.schedule.is_zone_implied()
     }
 
     /// Whether both differ at most in their cron expressions.

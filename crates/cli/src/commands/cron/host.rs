@@ -1,6 +1,6 @@
 //! What all jobs of one `fencepost cron` share.
 
-use std::rc::Rc;
+use std::{collections::BTreeSet, rc::Rc};
 
 use fencepost::{Efficiency, Locks};
 use tokio::sync::{SetOnce, watch};
@@ -18,6 +18,8 @@ pub(super) struct Host<'a> {
     pub(super) locks: SetOnce<Locks<Efficiency>>,
     /// The last version of the file that this host has compared with the store.
     pub(super) compared: watch::Sender<Rc<Crontab>>,
+    /// The jobs that this host has [refused](super::refusals) from their start.
+    pub(super) refused: watch::Sender<BTreeSet<String>>,
     /// Set when the running jobs must end.
     pub(super) stop: SetOnce<()>,
     /// Set when the runs that another host would repeat must end. That is no later than `stop`.
@@ -32,6 +34,7 @@ impl<'a> Host<'a> {
             path,
             locks: SetOnce::new(),
             compared: watch::Sender::default(),
+            refused: watch::Sender::default(),
             stop: SetOnce::new(),
             hand_over: SetOnce::new(),
         }

@@ -10,6 +10,7 @@ use std::{pin::pin, rc::Rc, time::Duration};
 use fencepost::{
     Efficiency, Error, Locks,
     clock::{self, BootClock, wall_unix_ms},
+    jobs::is_refusal,
     lock::{AnyMode, LockRequest},
     scheduler::{DueRun, Scheduled, Timer},
 };
@@ -68,6 +69,9 @@ impl Host<'_> {
                 Ok(due) => return due,
                 Err(error) => error,
             };
+            if is_refusal(&error) {
+                self.refused.send_modify(|refused| _ = refused.insert(entry.launch.name.clone()));
+            }
             self.log(&entry.launch.name, Level::ERROR, &format!("{error}; the job will try again in {AFTER_ERROR:?}"));
             clock::sleep(&BootClock, AFTER_ERROR).await;
         }

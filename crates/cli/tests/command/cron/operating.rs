@@ -26,6 +26,11 @@ fn start_after(world: &World, set_up: &str, flags: &str) -> Host {
 
 #[track_caller]
 fn assert_page(host: &Host, path: &str, status: u16, text: &str) {
+    let response = page(host, path);
+    assert!(response.starts_with(&format!("HTTP/1.0 {status}")) && response.contains(text), "{response}");
+}
+
+fn page(host: &Host, path: &str) -> String {
     host.await_log("/readyz");
     let log = host.log();
     let address = log.split_once("http://").unwrap().1.split('/').next().unwrap();
@@ -34,7 +39,7 @@ fn assert_page(host: &Host, path: &str, status: u16, text: &str) {
     write!(connection, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
     let mut response = String::new();
     connection.read_to_string(&mut response).unwrap();
-    assert!(response.starts_with(&format!("HTTP/1.0 {status}")) && response.contains(text), "{response}");
+    response
 }
 
 #[test]
@@ -154,6 +159,50 @@ fn a_host_is_ready_when_it_can_write_and_stays_so_during_an_outage() {
     assert_page(&host, "/metrics", 200, "\nfencepost_jobs_readable 0\n");
     assert_page(&host, "/readyz", 200, "ok");
     host.process.signal(Signal::KILL);
+}
+
+#[test]
+fn a_host_is_not_ready_while_it_refuses_a_job_from_its_start() {
+    let world = World::new();
+    let (schedule, _) = crate::schedules::daily();
+    world.run(&["--schedule", &schedule, "--time-zone=UTC"], "nightly", "true").ended().with_code(0);
+    let nightly = format!("# fencepost: --name nightly\n{schedule} true\n");
+    let often = "# fencepost: --name often\n* * * * * * true\n";
+    write(&world, &format!("{nightly}{often}"));
+    let systemd = UnixDatagram::bind(world.directory.path().join("systemd")).unwrap();
+    systemd.set_read_timeout(Some(LONG)).unwrap();
+
+    let host = start_after(&world, "export TZ=Asia/Tokyo NOTIFY_SOCKET=$PWD/systemd", "--http=127.0.0.1:0");
+    let mut notice = [0; 7];
+    systemd.recv(&mut notice).unwrap();
+    assert_eq!(&notice, b"READY=1");
+    assert_page(&host, "/readyz", 503, "refuses a job");
+    assert_page(&host, "/healthz", 200, "ok");
+    host.await_log("often: succeeded");
+
+    let reload = |crontab: &str, status: &str| {
+        write(&world, crontab);
+        host.process.signal(Signal::HUP);
+        eventually(|| page(&host, "/readyz").starts_with(&format!("HTTP/1.0 {status}")));
+    };
+    reload(often, "200");
+    reload(&format!("{nightly}{often}"), "503");
+    // Naming the zone that the host has implied is a cure too.
+    reload(&format!("CRON_TZ=Asia/Tokyo\n{nightly}{often}"), "200");
+    eventually(|| world.finish(&["jobs", "nightly"]).stdout.contains("in Asia/Tokyo"));
+}
+
+#[test]
+fn a_host_stays_ready_if_it_refuses_a_job_only_after_another_has_changed_its_zone() {
+    let world = World::new();
+    // In UTC, the job has a tick every second in this hour and the next, and in Tokyo it has none.
+    let hour = fencepost::clock::wall_unix_ms(&fencepost::clock::BootClock) / 3_600_000;
+    write(&world, &format!("# fencepost: --name a\n* * {},{} * * * true\n", hour % 24, (hour + 1) % 24));
+    let old = start_after(&world, "export TZ=UTC", "--http=127.0.0.1:0");
+    old.await_log("a: succeeded");
+    let _new = start_after(&world, "true", "--time-zone=Asia/Tokyo");
+    old.await_log("so it does not run the job");
+    assert_page(&old, "/readyz", 200, "ok");
 }
 
 #[test]

@@ -16,7 +16,7 @@ ISOLATE = str(ROOT / "scripts/testing/isolate")
 # What the tests of each run may need. `scripts/testing/install-test-tools` installs the same groups.
 TOOLS = {"full": {"Redis", "PostgreSQL", "PgBouncer", "MariaDB", "etcd", "ZooKeeper", "Debian's servers"}}
 TOOLS["full"] |= {"Python", "curl", "gcc", "nginx", "openssl", "strace", "systemd", "root", "user namespaces"}
-TOOLS["full"] |= {"gpg", "HAProxy", "ip", "kazoo", "procps", "PyYAML", "script", "uWSGI"}
+TOOLS["full"] |= {"gpg", "HAProxy", "ip", "kazoo", "OpenSSH", "procps", "PyYAML", "script", "uWSGI"}
 TOOLS["quick"] = TOOLS["full"]
 TOOLS["rest-of-ci"] = TOOLS["full"] | {"Azurite", "Deno KV", "Kubernetes", "MinIO", "MySQL", "Prometheus"}
 TOOLS["all"] = TOOLS["rest-of-ci"] | {"all servers", "Chromium", "Deno", "Node", "old MinIO", "OpenTofu"}

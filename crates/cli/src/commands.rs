@@ -83,9 +83,9 @@ pub(crate) enum Subcommand {
     /// Run a command while holding a lock, several locks, or permits of a semaphore
     ///
     /// `run` waits for the lock and starts the command. It releases the lock once the command and all the processes
-    /// that it started have ended, so work in the background keeps the lock, whereas a daemon that has detached is
-    /// stopped after one --grace. If the lease is about to expire, `run` sends them all TERM, and then KILL before
-    /// another client can get the lock.
+    /// that it started have ended, so work in the background keeps the lock, and can fail the run. After a success, a
+    /// daemon that has detached lives on without the lock. If the lease is about to expire, `run` sends them all TERM,
+    /// and then KILL before another client can get the lock.
     ///
     /// The command finds the details of its lock in the environment: FENCEPOST_LOCK, FENCEPOST_OWNER, FENCEPOST_FENCE
     /// (if the store issues fences), FENCEPOST_SLOTS (with --permits), FENCEPOST_STORE and FENCEPOST_NAMESPACE. If you

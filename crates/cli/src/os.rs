@@ -48,6 +48,20 @@ pub(crate) enum Change {
     NoneLeft,
 }
 
+/// The anonymous pipes of a process, by their inode numbers.
+#[derive(Default)]
+pub(crate) struct Pipes {
+    pub(crate) stdin: Option<u64>,
+    /// Those whose writing end it has.
+    pub(crate) written: Vec<u64>,
+}
+
+/// The exit code as a shell shows it: 128+n after signal n.
+pub(crate) fn exit_code(end: WaitStatus) -> u8 {
+    let code = end.terminating_signal().map(|signal| 128 + signal).or(end.exit_status());
+    code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
+}
+
 /// The next change of a child, without waiting for one.
 pub(crate) fn next_change() -> Change {
     match rustix::process::wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {

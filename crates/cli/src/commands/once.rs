@@ -39,6 +39,7 @@ use crate::{
         exit::{self, Ending},
     },
     running::{
+        drain,
         guardian::LockedCommand,
         supervisor::{End, Outcome, Supervisor},
     },
@@ -128,12 +129,15 @@ pub(crate) fn once(global: &Global, args: &Once) -> Ending {
     };
     let stdout = Some(writer.as_fd());
     let locked = LockedCommand { stdout, ..LockedCommand::new(global, &lock, &args.lease_flags, &args.command_flags) };
-    locked.supervise(async |supervisor| {
+    let ending = locked.supervise(async |supervisor| {
         let reader = OwnedFd::from(reader.try_clone().map_err(no_pipe)?);
         rustix::io::ioctl_fionbio(&reader, true).map_err(|error| no_pipe(error.into()))?;
         let reader = WatchedFd::new(reader).map_err(no_pipe)?;
         Invocation { args, supervisor, wait_timeout, reader }.execute().await
-    })
+    });
+    drop(writer);
+    drain::leave_behind(reader);
+    ending
 }
 
 /// One call for one key.

@@ -34,6 +34,7 @@ use crate::{
         exit::{self, Ending},
     },
     running::{
+        drain,
         guardian::LockedCommand,
         history,
         relay::Relay,
@@ -136,14 +137,20 @@ pub(crate) fn run(global: &Global, run: &Run) -> Ending {
         Ok(pipe) => pipe.unzip(),
         Err(error) => return cannot_keep(error),
     };
-    locked.supervise_with(stderr.map(Into::into), async |supervisor| {
-        let mut relay = errors.map(|errors| Relay::start(None, errors, None)).transpose().map_err(cannot_keep)?;
+    let ending = locked.supervise_with(stderr.map(Into::into), async |supervisor| {
+        let mut relay = errors
+            .as_ref()
+            .map(|errors| Relay::start(None, errors.try_clone()?, None))
+            .transpose()
+            .map_err(cannot_keep)?;
         let ending = Invocation { run, supervisor, wait_timeout }.execute(relay.as_mut()).await;
         if let Some(relay) = &mut relay {
             let _ = supervisor.unless_interrupted(relay.flush()).await; // the command's own ending counts
         }
         ending
-    })
+    });
+    errors.into_iter().for_each(drain::leave_behind);
+    ending
 }
 
 /// One call of `fencepost run`.

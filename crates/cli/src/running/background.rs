@@ -1,55 +1,32 @@
-//! Watches the programs that a command has left in the background, and tells its work from daemons.
+//! Follows the programs that a command has left in the background: when to list them, and whether they have failed.
 //!
 //! # Design
 //!
-//! **A process is work unless it has detached into a session of its own.** Work keeps the lock, as under flock(1), and
-//! the run fails if it has to be stopped. Daemons such as Gradle's never end, so they are stopped without a failure.
-//! Rejected: failing for every leftover, which would fail those builds; ending idle processes, since a backup can wait
-//! for hours.
+//! **Only work that a listing has shown can fail the run.** A script that kills its helper as it exits leaves an orphan
+//! for a moment, whose exit code means nothing. Rejected: counting every orphan, since many helpers exit with 1 after
+//! TERM.
 //!
-//! **GnuPG's daemons belong to no line of a crontab.** The first `gpg` starts them, and every other `gpg` of the user
-//! connects to them. So once they have detached, they neither keep a lock nor get a signal, however their line ends.
-//! They do not pile up, since each keyring has one of each. Rejected: TERM without KILL, after which a new `gpg` has to
-//! wait.
-//!
-//! **Other known agents are no work.** Each `ssh-agent` is private to its line, and never ends. Agents stay while any
-//! other process is left, since that may need them.
+//! **Work that ends as if it had been asked to has not failed.** Other work may have ended it, or closed its pipe. KILL
+//! does count, because that is how the kernel ends an upload that runs out of memory.
 
-use std::{fmt, time::Duration};
+use std::{collections::HashMap, fmt, time::Duration};
 
 use fencepost::clock::Moment;
-use rustix::process::Pid;
+use rustix::process::{Pid, Signal, WaitStatus, getpid};
 use serde::{Deserialize, Serialize};
 
-use crate::{os, output::display};
+use super::kinds::{Kind, Leftover};
+use crate::{
+    os::{self, tree},
+    output::display,
+};
 
-/// The programs that a line leaves running if they have detached into a session of their own.
-pub(crate) const SHARED_DAEMONS: &[&str] = &["dirmngr", "gpg-agent", "keyboxd", "scdaemon"];
-/// GnuPG's daemons count as the line's own agents while they have not detached.
-const AGENTS: [&str; 5] = ["dirmngr", "gpg-agent", "keyboxd", "scdaemon", "ssh-agent"];
 /// A process that outlives the shell by less, such as that of `> >(logger)`, is not worth a note.
-const FIRST_LOOK_AFTER: Duration = Duration::from_millis(100);
+const LOOK_SOON: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 const MAX_NAMES: usize = 5;
-
-/// What a process is to the command that has left it behind.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum Kind {
-    Work,
-    Daemon,
-    Agent,
-}
-
-impl Kind {
-    /// `None` if the process is gone.
-    pub(crate) fn of(pid: Pid, program: &str) -> Option<Self> {
-        Some(match os::is_in_our_session(pid)? {
-            _ if AGENTS.contains(&program) => Self::Agent,
-            true => Self::Work,
-            false => Self::Daemon,
-        })
-    }
-}
+/// The signals that end a process whose work is no longer wanted.
+const DISMISSALS: [Signal; 4] = [Signal::HUP, Signal::INT, Signal::PIPE, Signal::TERM];
 
 /// Some running programs, in the order of their kinds. The list is empty if the system does not show them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -63,10 +40,9 @@ struct Program {
 }
 
 impl Programs {
-    pub(crate) fn of(processes: Vec<(Pid, String)>) -> Self {
-        let program =
-            |(pid, name): (Pid, String)| Some(Program { kind: Kind::of(pid, &name)?, name, pid: pid.as_raw_pid() });
-        let mut programs = Vec::from_iter(processes.into_iter().filter_map(program));
+    pub(crate) fn of(processes: Vec<Leftover>) -> Self {
+        let program = |left: Leftover| Program { kind: left.kind, name: left.program, pid: left.pid.as_raw_pid() };
+        let mut programs = Vec::from_iter(processes.into_iter().map(program));
         programs.sort();
         programs.dedup_by(|next, kept| next.name == kept.name);
         programs.truncate(MAX_NAMES);
@@ -102,50 +78,94 @@ fn listed(names: Vec<String>) -> String {
     if names.is_empty() { "unknown programs".into() } else { display::harmless(&names.join(", ")) }
 }
 
-/// Decides when the guardian lists the programs, and when it ends those that nobody waits for.
+/// Awaited work that has failed by itself.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Failed {
+    pub(crate) program: String,
+    /// Its exit code; 128+n after signal n.
+    pub(crate) code: u8,
+}
+
+/// What the guardian remembers from one listing to the next.
 pub(crate) struct Background {
     pub(crate) look_at: Moment,
     /// The last kind that keeps the lock.
     awaited: Kind,
-    grace: Duration,
     idle_since: Option<Moment>,
+    /// The guardian learns only the exit codes of its own children, and a parent answers for the other processes.
+    children: HashMap<Pid, Child>,
+}
+
+/// An orphan that a listing has shown.
+enum Child {
+    Awaited {
+        program: String,
+    },
+    /// Somebody had sent it a signal to end it.
+    Dismissed,
 }
 
 impl Background {
-    pub(crate) fn new(awaited: Kind, grace: Duration) -> Self {
-        Self { look_at: Moment::default(), awaited, grace, idle_since: None }
+    pub(crate) fn new(awaited: Kind) -> Self {
+        Self { look_at: Moment::default(), awaited, idle_since: None, children: HashMap::new() }
     }
 
-    /// Records that the command has ended.
-    pub(crate) fn begin(&mut self, now: Moment) {
-        self.look_at = now.after(FIRST_LOOK_AFTER);
+    /// Brings the next listing forward, but never puts off one that is still to come.
+    pub(crate) fn look_soon(&mut self, now: Moment) {
+        let soon = now.after(LOOK_SOON);
+        self.look_at = if self.look_at > now { self.look_at.min(soon) } else { soon };
     }
 
-    /// Records a listing, and returns whether no awaited program has been left for the grace time. That takes at least
-    /// two listings, since one can miss a process that is starting.
-    pub(crate) fn observe(&mut self, programs: &Programs, now: Moment) -> bool {
+    /// Notes the children whose failure would fail the run.
+    pub(crate) fn remember(&mut self, processes: &[Leftover]) {
+        for process in processes.iter().filter(|process| process.parent == Some(getpid())) {
+            let was_dismissed = matches!(self.children.get(&process.pid), Some(Child::Dismissed));
+            // On a busy machine, a helper may not even have seen the script's signal yet.
+            let is_pending = |signal| tree::is_pending(process.pid, signal);
+            if was_dismissed || DISMISSALS.into_iter().chain([Signal::KILL]).any(is_pending) {
+                self.children.insert(process.pid, Child::Dismissed);
+            } else if process.kind <= self.awaited {
+                self.children.insert(process.pid, Child::Awaited { program: process.program.clone() });
+            } else {
+                self.children.remove(&process.pid);
+            }
+        }
+    }
+
+    /// Records a listing. Returns for how long no awaited program has been left, once two listings agree on that, since
+    /// one can miss a process that is starting.
+    pub(crate) fn observe(&mut self, programs: &Programs, now: Moment) -> Option<Duration> {
         let is_idle = programs.first_kind() > self.awaited;
-        self.look_at = now.after(if is_idle { self.grace.clamp(FIRST_LOOK_AFTER, LOOK_EVERY) } else { LOOK_EVERY });
+        self.look_at = now.after(if is_idle { LOOK_SOON } else { LOOK_EVERY });
         let since = self.idle_since.filter(|_| is_idle);
         self.idle_since = is_idle.then_some(since.unwrap_or(now));
-        since.is_some_and(|since| now.since(since) >= self.grace)
+        since.map(|since| now.since(since))
+    }
+
+    /// Forgets a child that has ended, and returns its failure if that counts.
+    pub(crate) fn failure_of(&mut self, child: Pid, status: WaitStatus) -> Option<Failed> {
+        let Child::Awaited { program } = self.children.remove(&child)? else { return None };
+        let code = os::exit_code(status);
+        // Shells and the JVM handle such a signal, and then exit with the same code.
+        let was_dismissed = DISMISSALS.iter().any(|signal| i32::from(code) == 128 + signal.as_raw());
+        (code != 0 && !was_dismissed).then_some(Failed { program, code })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::running::kinds;
 
     #[test]
-    fn agents_end_when_they_have_been_alone_for_the_grace_time() {
-        let mut background = Background::new(Kind::Daemon, 2 * LOOK_EVERY);
-        let all = AGENTS.join(" ");
+    fn agents_are_idle_from_the_second_listing_in_a_row_without_work() {
+        let mut background = Background::new(Kind::Daemon);
+        let all = "dirmngr gpg-agent keyboxd scdaemon ssh-agent";
         let with_work = format!("{all} tar");
-        let listings = ["gpg-agent", &all, &with_work, "", "", "", &all, &all, "ssh-agent"];
-        let ended = listings.iter().position(|names| {
-            let processes = names.split_whitespace().map(|name| (rustix::process::getpid(), name.to_owned()));
-            background.observe(&Programs::of(processes.collect()), background.look_at)
+        let idle_for = ["gpg-agent", &with_work, all, "", all, all, "ssh-agent"].map(|names| {
+            let processes = names.split_whitespace().map(|name| (getpid(), name.to_owned()));
+            background.observe(&Programs::of(kinds::sort(processes.collect())), background.look_at)
         });
-        assert_eq!(ended, Some(listings.len() - 1));
+        assert_eq!(idle_for, [None, None, None, None, None, Some(LOOK_SOON), Some(2 * LOOK_SOON)]);
     }
 }

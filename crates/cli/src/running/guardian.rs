@@ -3,7 +3,8 @@
 //!
 //! The guardian starts the command, and stops the command's whole process tree before the lease's deadline. It does so
 //! even if the supervisor is stopped, killed or stuck. On stores where a lock is a descriptor, the guardian also holds
-//! the descriptors. It closes them only after the last process of the command has ended.
+//! the descriptors. It closes them only after the last process of the command has ended, or [`outliving`] lets it
+//! survive.
 //!
 //! This describes Linux. Elsewhere, [`Tree`] misses some processes, and only the tripwire covers a kill of both the
 //! supervisor and the guardian.
@@ -34,6 +35,7 @@
 
 mod command;
 mod locked_command;
+mod outliving;
 pub(crate) mod plan;
 mod release;
 mod signalling;
@@ -48,7 +50,6 @@ use std::{
 use fencepost::clock::{BootClock, Clock, Moment};
 use rustix::{
     event::{PollFd, PollFlags, poll},
-    fs::FlockOperation,
     io::Errno,
     process::{Pid, Signal, WaitStatus},
 };
@@ -59,6 +60,7 @@ pub(crate) use self::{
 };
 use self::{
     command::spawn,
+    outliving::Left,
     plan::{Plan, Step},
     release::Unreleased,
     tripwire::Tripwire,
@@ -70,7 +72,7 @@ use crate::{
         tree::{self, Tree},
     },
     running::{
-        background::{Background, Programs},
+        background::{Background, Failed},
         wire::{Channel, Ended, Killed, Report, Request, Start},
     },
 };
@@ -81,10 +83,12 @@ const NAME: &CStr = c"guardian";
 /// Shell scripts use the descriptors below this one for themselves.
 const FIRST_INHERITED: RawFd = 10;
 
-/// The guardian's main function: guards each run of the command from start to end, and then exits the process.
+/// The guardian's main function: guards each run of the command from start to end, and then exits the process. The
+/// exit code 0 tells the parent that any process that is left may stay.
 pub(crate) fn run(channel: Channel, locked: &LockedCommand<'_>, options: &ProcessOptions) -> ! {
     if let Err(error) = guard(channel, locked, options) {
         crate::output::exit::say(&format!("the guardian cannot work: {error}"));
+        std::process::exit(1)
     }
     std::process::exit(0)
 }
@@ -132,9 +136,12 @@ fn guard_once(
         return Ok(Some(channel));
     }
 
-    let plan = Plan::new(locked.command_flags.on_lost, start.grace, start.deadline.map(Moment::from_nanos))
+    let mut plan = Plan::new(locked.command_flags.on_lost, start.grace, start.deadline.map(Moment::from_nanos))
         .ending_with_supervisor(start.ends_with_supervisor)
-        .lingering_for((is_interrupted || locked.awaited().is_none()).then_some(start.grace));
+        .lingering_for(locked.awaited().is_none().then_some(start.grace));
+    if is_interrupted {
+        plan.interrupted(BootClock.now());
+    }
     if lost || !plan.may_start(BootClock.now()) {
         not_started(locks, Report::TooLate)?;
         return Ok(Some(channel));
@@ -176,15 +183,14 @@ fn guard_once(
         unkillable: None,
         left_behind: 0,
         killed: None,
-        background: locked.awaited().map(|kind| Background::new(kind, start.grace)),
+        failed: None,
+        background: locked.awaited().map(Background::new),
     };
 
     guardian.report(&Report::Started(command.as_raw_pid()));
     signals.into_iter().for_each(|signal| guardian.forward(signal));
     guardian.watch()?;
-    if guardian.unkillable.is_some() {
-        unreleased.clear();
-    }
+    guardian.finish(unreleased);
     Ok(guardian.channel)
 }
 
@@ -214,7 +220,7 @@ fn wait_for_start(channel: &Channel, unreleased: &mut Unreleased) -> io::Result<
             (Ok(Some((Request::Lost, _))), Some(due)) => due.lost = true,
             (Ok(Some((Request::Signal(signal), _))), Some(due)) => due.signals.push(signal),
             (Ok(Some((Request::Interrupted, _))), Some(due)) => due.is_interrupted = true,
-            (Ok(Some(_)), None) => {} // no command is due, so the request does not apply
+            (Ok(Some(_)), _) => {} // the request applies only to a command that is due or has run
             (Ok(None), _) => return Ok(None),
             (Err(error), None) if error.kind() == io::ErrorKind::WouldBlock => {
                 woken(poll(&mut [PollFd::new(channel, PollFlags::IN)], None))?;
@@ -253,18 +259,19 @@ struct Guardian<'a> {
     unkillable: Option<Vec<i32>>,
     left_behind: usize,
     killed: Option<Killed>,
+    failed: Option<Failed>,
     /// `None` if no process may outlive the command for more than the grace time.
     background: Option<Background>,
 }
 
 impl Guardian<'_> {
-    /// Runs until all processes of the command have ended, or the guardian cannot kill the remaining ones.
+    /// Runs until all processes of the command have ended, except those that may survive or cannot be killed.
     fn watch(&mut self) -> io::Result<()> {
         loop {
             self.tree.return_by(self.plan.kill_by());
             let none_left = self.reap();
             if none_left && self.end.is_some() {
-                return self.finish();
+                return Ok(());
             }
             if self.owes_term && self.end.is_some() {
                 self.terminate();
@@ -277,10 +284,14 @@ impl Guardian<'_> {
             match self.plan.due(now) {
                 Some(Step::GiveUp) => {
                     self.unkillable = Some(self.tree.alive());
-                    return self.finish();
+                    return Ok(());
                 }
                 Some(step) => self.take(step),
-                None if self.next_look().is_some_and(|at| at <= now) => self.look_at_background(now),
+                None if self.next_look().is_some_and(|at| at <= now) => {
+                    if self.look_at_background(now) == Left::OnlySurvivors {
+                        return Ok(());
+                    }
+                }
                 None => self.sleep()?,
             }
         }
@@ -298,7 +309,7 @@ impl Guardian<'_> {
                 Change::Nothing => {
                     if self.end.is_some() && self.plan.left_behind(BootClock.now()) {
                         self.report(&Report::Lingering(self.exit_code()));
-                        self.background.iter_mut().for_each(|background| background.begin(BootClock.now()));
+                        self.background.iter_mut().for_each(|background| background.look_soon(BootClock.now()));
                     }
                     return false;
                 }
@@ -312,27 +323,9 @@ impl Guardian<'_> {
                         }
                     }
                 },
-                Change::Of(pid, status) if !status.stopped() => self.tripwire.forget(pid),
+                Change::Of(pid, status) if !status.stopped() => self.note_end_of(pid, status, BootClock.now()),
                 Change::Of(..) => {}
             }
-        }
-    }
-
-    fn next_look(&self) -> Option<Moment> {
-        self.background.as_ref().filter(|_| self.plan.is_lingering()).map(|background| background.look_at)
-    }
-
-    fn look_at_background(&mut self, now: Moment) {
-        let mut processes = self.tree.programs();
-        processes.retain(|(pid, _)| !self.tripwire.is_shell(*pid));
-        let programs = Programs::of(processes);
-        let is_idle = self.background.as_mut().is_some_and(|background| background.observe(&programs, now));
-        // While the supervisor is stopped, these reports must leave room for the last one.
-        if self.channel.as_ref().is_some_and(Channel::has_room) {
-            self.report(&Report::Background(programs));
-        }
-        if is_idle && let Some(step) = self.plan.idle(now) {
-            self.take(step);
         }
     }
 
@@ -342,7 +335,8 @@ impl Guardian<'_> {
             match channel.receive::<Request>() {
                 Ok(Some((Request::Deadline(deadline), _))) => self.plan.extend(Moment::from_nanos(deadline)),
                 Ok(Some((Request::Signal(signal), _))) => self.forward(signal),
-                Ok(Some((Request::Interrupted, _))) => self.plan.limit_lingering(now),
+                Ok(Some((Request::Interrupted, _))) => self.plan.interrupted(now),
+                Ok(Some((Request::EndLeftovers, _))) => self.end_leftovers(now),
                 Ok(Some((Request::Lost, _))) => {
                     let step = self.plan.lost(now);
                     step.into_iter().for_each(|step| self.take(step));
@@ -367,12 +361,12 @@ impl Guardian<'_> {
 
     /// Closes the locks' descriptors and reports the end. In this order, the receiver of the report finds the lock
     /// free.
-    fn finish(&mut self) -> io::Result<()> {
-        if self.locked.role == Role::CronJob && self.channel.is_none() && self.unkillable.is_none() {
-            // A shared daemon may have inherited the descriptors, and no supervisor is left to unlock them.
-            for lock in &self.locks {
-                let _ = rustix::fs::flock(lock, FlockOperation::Unlock);
-            }
+    fn finish(&mut self, unreleased: &mut Unreleased) {
+        self.tripwire.remove(); // a part of a daemon can be in the command's group
+        if self.unkillable.is_some() {
+            unreleased.clear();
+        } else if !self.tree.is_empty() {
+            unreleased.share_with_survivors(std::mem::take(&mut self.locks));
         }
         self.locks.clear();
         self.report(&Report::Ended(Ended {
@@ -383,13 +377,12 @@ impl Guardian<'_> {
             left_behind: self.left_behind,
             unkillable: self.unkillable.clone(),
             killed: self.killed.clone(),
+            failed: self.failed.clone(),
         }));
-        Ok(())
     }
 
     fn exit_code(&self) -> u8 {
-        let code = self.end.and_then(|end| end.terminating_signal().map(|signal| 128 + signal).or(end.exit_status()));
-        code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)
+        self.end.map_or(u8::MAX, os::exit_code)
     }
 
     fn report(&self, report: &Report) {

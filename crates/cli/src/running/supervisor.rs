@@ -274,6 +274,11 @@ impl Supervisor<'_> {
         self.wake_guardian();
     }
 
+    /// Ends the processes that the command has left behind. Unlike a stop, that spares shared daemons.
+    pub(crate) fn end_leftovers(&self) {
+        self.send(&Request::EndLeftovers);
+    }
+
     /// Whether a signal has asked the command to end, so that it may be finishing its work.
     pub(crate) fn is_asked_to_end(&self) -> bool {
         self.is_asked_to_end.get()
@@ -400,7 +405,7 @@ impl Supervisor<'_> {
                             Some(leftovers) => self.judge(&leftovers, &ended, &came, &why, outcome),
                             None => outcome,
                         };
-                        return outcome.unless_killed(ended.killed);
+                        return outcome.unless_killed(ended.killed).unless_failed(ended.failed);
                     }
                     None => return self.guardian_died(place, command).await,
                 },

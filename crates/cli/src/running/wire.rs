@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use crate::{
     acquiring::grant_info::GrantInfo,
     os::{self, watched_fd::WatchedFd},
-    running::background::Programs,
+    running::background::{Failed, Programs},
 };
 
 /// More than the longest message: owner tokens and fences of 250 locks, or the slots of 1,000 permits.
@@ -38,6 +38,8 @@ pub(crate) enum Request {
     Signal(i32),
     /// The run has been interrupted, so its background work gets only the grace time.
     Interrupted,
+    /// The command has ended by itself, and the time of the processes that it has left behind is up.
+    EndLeftovers,
     /// The lease is lost for certain.
     Lost,
     /// Do not release the lock if `fencepost` ends now.
@@ -77,7 +79,7 @@ pub(crate) enum Report {
     Lingering(u8),
     /// These programs have outlived the command. The guardian repeats this until it ends them.
     Background(Programs),
-    /// All processes of the command have ended, except those that could not be ended.
+    /// All processes of the command have ended, except the daemons that survive it and those that could not be ended.
     Ended(Ended),
 }
 
@@ -97,6 +99,8 @@ pub(crate) struct Ended {
     /// Set if there are processes that could not be ended. The list has those that /proc shows.
     pub(crate) unkillable: Option<Vec<i32>>,
     pub(crate) killed: Option<Killed>,
+    /// The first background work that has failed.
+    pub(crate) failed: Option<Failed>,
 }
 
 /// The first program of the command, other than its main process, that a forwarded signal has killed.

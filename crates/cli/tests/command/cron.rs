@@ -7,6 +7,8 @@ mod fleet;
 mod gnupg;
 mod lines;
 mod operating;
+#[cfg(not(fencepost_portable))]
+mod ssh;
 mod stopping;
 
 use std::{fs, path::PathBuf, process::Command};

@@ -1,4 +1,8 @@
 mod background;
+#[cfg(not(fencepost_portable))]
+mod daemons;
+#[cfg(not(fencepost_portable))]
+mod failed_work;
 
 use std::{
     fs::Permissions,

@@ -265,12 +265,12 @@ fn a_command_that_has_ended_in_time_counts_although_its_lease_ends_during_a_paus
 fn a_result_is_kept_although_the_command_leaves_a_process_that_cannot_be_ended() {
     assert!(rustix::process::getuid().is_root(), "only root can start a process of another user");
     let world = World::new();
-    let script = noting(&world, "setsid setpriv --reuid 65534 sleep 12 >/dev/null 2>&1 &");
+    let script = noting(&world, "setsid setpriv --reuid 65534 sleep 12 >/dev/null 2>&1 & exit 3");
     let arguments = ["once", "--grace", "1s", "a", "--", "sh", "-c", &script];
     let without_kill = [&["--bounding-set", "-kill", env!("CARGO_BIN_EXE_fencepost")][..], &arguments].concat();
     let first = finish(&mut world.program("setpriv", &without_kill));
-    assert!(first.code == 0 && first.stderr.contains("could not end these processes"), "{}", first.stderr);
-    assert_eq!((world.finish(&arguments).code, runs(&world)), (0, 1));
+    assert!(first.code == 3 && first.stderr.contains("could not end these processes"), "{}", first.stderr);
+    assert_eq!((world.finish(&arguments).code, runs(&world)), (3, 1));
 }
 
 #[test]
@@ -290,13 +290,13 @@ fn output_that_is_cut_off_after_a_signal_is_no_success() {
 #[ignore = "timed"]
 fn a_signal_after_the_end_of_the_command_does_not_void_its_result() {
     let world = World::new();
-    // Its daemon speaks once the guardian has long seen the shell's end.
+    // After a failure, a daemon has the grace time. This one speaks once the guardian has long seen the shell's end.
     let daemon = "while [ -e /proc/$0 ]; do sleep 0.05; done; sleep 2; echo left; exec sleep 1000";
-    let script = noting(&world, &format!("setsid sh -c '{daemon}' $$ &"));
+    let script = noting(&world, &format!("setsid sh -c '{daemon}' $$ & exit 3"));
     let mut running = once(&world, &["--grace", "10s"], "a", &script);
     assert_eq!(running.line(), "left");
     running.signal(Signal::TERM);
-    assert_eq!(running.ended().code, 0);
+    assert_eq!(running.ended().code, 3);
     assert_eq!((once(&world, &[], "a", &script).ended().stdout.as_str(), runs(&world)), ("left\n", 1));
 }
 

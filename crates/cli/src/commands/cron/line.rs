@@ -4,8 +4,8 @@
 //!
 //! **The shell's exit code settles the tick, and its background processes keep the lock.** Nobody can tell a backup
 //! behind `&` from a tunnel that never ends. So the record has the outcome at once, and turns into a failure if such
-//! work has to be stopped. Rejected: a run that lasts until its last process has ended, after which a restart of the
-//! host would repeat the shell's finished work.
+//! work fails or has to be stopped. Rejected: a run that lasts until its last process has ended, after which a restart
+//! of the host would repeat the shell's finished work.
 
 use std::{
     io::{self, Write},
@@ -171,14 +171,18 @@ impl Run<'_> {
     ) -> (Level, Ending) {
         let keeps_stderr = self.line.entry.options.keep_stderr == Some(true);
         let mut running = pin!(self.until_stopped(supervisor));
-        let code = tokio::select! {
+        let (code, finished) = tokio::select! {
             biased;
-            outcome = &mut running => {
+            // A slow host can learn of the background work and its failure at once. The shell still settles the tick.
+            outcome = &mut running => if outcome.failed_work.is_some() {
+                (0, Some(outcome))
+            } else {
                 let recording = history::explained(recording, &outcome, keeps_stderr.then_some(relay)).await;
                 return self.summary(self.record(trigger, recording, outcome).await);
-            }
-            code = self.background_work(supervisor, &trigger) => code,
+            },
+            code = self.background_work(supervisor, &trigger) => (code, None),
         };
+        let running = pin!(async { if let Some(outcome) = finished { outcome } else { running.await } });
         let exited_unix_ms = wall_unix_ms(&BootClock);
         let note = recording.note_background_work();
 
@@ -199,7 +203,8 @@ impl Run<'_> {
         // The guardian needs its deadlines also while a slow store takes the record.
         let (ending, (outcome, ended)) =
             tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
-        if outcome.has_unfinished_work && code == 0 {
+        if code == 0 && (outcome.has_unfinished_work || outcome.failed_work.is_some()) {
+            let ended = ended.filter(|_| outcome.failed_work.is_none());
             let ended = ended.or(outcome.ending.message.clone()).unwrap_or_default();
             note.failing(jobs::Outcome::Failed, outcome.ending.exit_code).replace(Some(&ended)).await;
             return (Level::ERROR, outcome.ending.saying(format!("failed after {}; {ended}", self.took())));
@@ -235,7 +240,7 @@ impl Run<'_> {
         if code != 0 && matches!(trigger, Trigger::Tick(turn) if turn.has_attempts_left()) {
             // The next attempt needs the lock.
             clock::sleep(&BootClock, supervisor.grace(&self.watcher)).await;
-            supervisor.stop_command();
+            supervisor.end_leftovers();
             return std::future::pending().await;
         }
         let _ = supervisor.background.subscribe().wait_for(Option::is_some).await; // the supervisor has the sender
@@ -252,7 +257,7 @@ impl Run<'_> {
         let (outcome, is_over_limit) = loop {
             let left_ms = self.background_limit(supervisor, exited_unix_ms).saturating_sub(wall_unix_ms(&BootClock));
             if left_ms == 0 {
-                supervisor.stop_command();
+                supervisor.end_leftovers();
                 break (running.await, true);
             }
             let pause = Duration::from_millis(left_ms).min(LOOK_EVERY);

@@ -7,6 +7,7 @@
 use std::{
     collections::{HashMap, HashSet},
     fs, io,
+    os::unix::fs::PermissionsExt,
     path::Path,
 };
 
@@ -16,24 +17,45 @@ use rustix::{
     process::{Pid, PidfdFlags, Signal},
 };
 
-use crate::os::{self, Change, group_of};
+use crate::os::{self, Change, Pipes, group_of};
 
 /// `PF_FORKNOEXEC` among the flags of a process, which ps(1) shows as 1.
 const FORKED_WITHOUT_EXEC: u32 = 0x40;
 
 /// The processes of a command.
+#[derive(Default)]
 pub(crate) struct Tree {
-    spared: &'static [&'static str],
+    spared_programs: &'static [&'static str],
+    spared: HashSet<Pid>,
 }
 
 impl Tree {
     pub(crate) fn of(_command: Option<Pid>) -> Self {
-        Self { spared: &[] }
+        Self::default()
     }
 
     /// Leaves out the daemons with these program names, and their descendants. A daemon is a process in another session.
     pub(crate) fn sparing(self, programs: &'static [&'static str]) -> Self {
-        Self { spared: programs }
+        Self { spared_programs: programs, ..self }
+    }
+
+    /// From now on, leaves out these processes and their descendants.
+    pub(crate) fn spare(&mut self, processes: impl Iterator<Item = Pid>) {
+        self.spared.extend(processes);
+    }
+
+    /// Whether every descendant is spared, is one of the `known` processes, or is below one of those.
+    ///
+    /// Unlike a listing, it cannot miss a process that forks and exits: every descendant has an ancestor among the
+    /// children, and a child that ends stays in their list until this process reaps it.
+    pub(crate) fn has_only(&mut self, known: &[Pid]) -> bool {
+        let children = own_children();
+        !children.is_empty() && children.into_iter().all(|child| known.contains(&child) || self.spares(child))
+    }
+
+    /// Whether no descendant is left, not even a spared one.
+    pub(crate) fn is_empty(&self) -> bool {
+        own_children().is_empty()
     }
 
     /// Sets a moment by which any earlier search for processes must return. On Linux, a search never blocks, so this
@@ -42,8 +64,9 @@ impl Tree {
 
     /// The next change of a child. Without a child, a subreaper has no descendant either.
     pub(crate) fn next_change(&mut self) -> Change {
+        let spares_any = !self.spared.is_empty() || !self.spared_programs.is_empty();
         match os::next_change() {
-            Change::Nothing if self.has_only_spared_children() => Change::NoneLeft,
+            Change::Nothing if spares_any && self.has_only(&[]) => Change::NoneLeft,
             change => change,
         }
     }
@@ -110,21 +133,13 @@ impl Tree {
         }
     }
 
-    /// Every other descendant has an ancestor among the children. A child that ends stays in the list until this
-    /// process reaps it, so one pass cannot miss a process that forks and exits.
-    fn has_only_spared_children(&self) -> bool {
-        if self.spared.is_empty() || is_out_of_sight() {
-            return false;
-        }
-        let children = Families::now().children_of(rustix::process::getpid());
-        !children.is_empty() && children.into_iter().all(|child| self.spares(child))
-    }
-
     fn spares(&self, process: Pid) -> bool {
-        !self.spared.is_empty()
-            && program_of(process).is_some_and(|program| self.spared.contains(&program.as_str()))
-            && stat(process).is_some_and(|stat| !stat.has_ended)
-            && os::is_in_our_session(process) == Some(false)
+        let is_spared_daemon = || {
+            program_of(process).is_some_and(|program| self.spared_programs.contains(&program.as_str()))
+                && stat(process).is_some_and(|stat| !stat.has_ended)
+                && os::is_in_our_session(process) == Some(false)
+        };
+        self.spared.contains(&process) || !self.spared_programs.is_empty() && is_spared_daemon()
     }
 }
 
@@ -143,14 +158,31 @@ pub(crate) fn is_out_of_sight() -> bool {
 /// `exec`, when the process still has its parent's name.
 pub(crate) fn program_unprepared_for(process: Pid, signal: Signal) -> Option<String> {
     stat(process).filter(|stat| !stat.is_fresh_fork)?;
-    let status = fs::read(format!("/proc/{}/status", process.as_raw_pid())).unwrap_or_default();
-    let status = String::from_utf8_lossy(&status);
-    let lacks_signal = |field: &str| {
-        let digits = status.lines().find_map(|line| line.strip_prefix(field));
-        let mask = digits.and_then(|digits| u128::from_str_radix(digits.trim(), 16).ok());
-        mask.is_some_and(|mask| (mask >> (signal.as_raw() - 1)) & 1 == 0)
-    };
+    let lacks_signal = |set| has_signal(process, set, signal) == Some(false);
     ["SigCgt:", "SigIgn:", "SigBlk:"].into_iter().all(lacks_signal).then(|| program_of(process))?
+}
+
+/// Whether `signal` was sent to the process, which has not handled it yet.
+pub(crate) fn is_pending(process: Pid, signal: Signal) -> bool {
+    has_signal(process, "ShdPnd:", signal) == Some(true)
+}
+
+pub(crate) fn parent_of(process: Pid) -> Option<Pid> {
+    stat(process)?.parent
+}
+
+/// Finds none if the system does not show the process's descriptors.
+pub(crate) fn pipes_of(process: Pid) -> Pipes {
+    let folder = format!("/proc/{}/fd", process.as_raw_pid());
+    let pipe_at =
+        |link: &Path| fs::read_link(link).ok()?.to_str()?.strip_prefix("pipe:[")?.strip_suffix(']')?.parse().ok();
+    // The permissions of a link show whether its descriptor is open for writing (proc_pid_fd(5)).
+    let is_written = |link: &fs::DirEntry| link.metadata().is_ok_and(|link| link.permissions().mode() & 0o200 != 0);
+    let written = fs::read_dir(&folder).into_iter().flatten().flatten().filter(is_written);
+    Pipes {
+        stdin: pipe_at(&Path::new(&folder).join("0")),
+        written: written.filter_map(|link| pipe_at(&link.path())).collect(),
+    }
 }
 
 /// The command line of the process, which is empty if the system does not show it.
@@ -163,6 +195,19 @@ pub(crate) fn arguments_of(process: Pid) -> Vec<String> {
 pub(crate) fn siblings() -> impl Iterator<Item = Pid> {
     let children = rustix::process::getppid().map(|parent| Families::now().children_of(parent));
     children.into_iter().flatten().filter(|child| *child != rustix::process::getpid())
+}
+
+fn own_children() -> Vec<Pid> {
+    if is_out_of_sight() { Vec::new() } else { Families::now().children_of(rustix::process::getpid()) }
+}
+
+/// Whether this `set` in the status of the process has `signal`. `None` if the system does not show it.
+fn has_signal(process: Pid, set: &str, signal: Signal) -> Option<bool> {
+    let status = fs::read(format!("/proc/{}/status", process.as_raw_pid())).ok()?;
+    let status = String::from_utf8_lossy(&status);
+    let digits = status.lines().find_map(|line| line.strip_prefix(set))?;
+    let mask = u128::from_str_radix(digits.trim(), 16).ok()?;
+    Some((mask >> (signal.as_raw() - 1)) & 1 == 1)
 }
 
 /// The children of each process.

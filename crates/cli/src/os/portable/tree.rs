@@ -26,7 +26,7 @@ use rustix::{
 };
 
 use super::{CHECK_EVERY, Timer, exists};
-use crate::os::{self, Change, group_of};
+use crate::os::{self, Change, Pipes, group_of};
 
 const LIST_WITHIN: Duration = Duration::from_secs(2);
 
@@ -52,6 +52,22 @@ impl Tree {
     /// Changes nothing, because a daemon that has detached is out of reach here anyway.
     pub(crate) fn sparing(self, _programs: &'static [&'static str]) -> Self {
         self
+    }
+
+    /// The processes have detached, so no later listing finds them again once their parents have ended.
+    pub(crate) fn spare(&mut self, processes: impl Iterator<Item = Pid>) {
+        let spared = HashSet::<Pid>::from_iter(processes);
+        self.members.retain(|member| !spared.contains(&member.pid));
+    }
+
+    pub(crate) fn has_only(&mut self, known: &[Pid]) -> bool {
+        self.forget_ended();
+        self.command.is_none() && self.members.iter().all(|member| known.contains(&member.pid))
+    }
+
+    /// A daemon may have escaped unseen.
+    pub(crate) fn is_empty(&self) -> bool {
+        false
     }
 
     pub(crate) fn return_by(&mut self, limit: Option<Moment>) {
@@ -183,6 +199,19 @@ pub(crate) fn is_out_of_sight() -> bool {
 /// POSIX doesn't show what another process does with a signal.
 pub(crate) fn program_unprepared_for(_process: Pid, _signal: Signal) -> Option<String> {
     None
+}
+
+pub(crate) fn is_pending(_process: Pid, _signal: Signal) -> bool {
+    false
+}
+
+/// Without a subreaper, no orphan has this process as its parent, and a daemon is soon out of reach.
+pub(crate) fn parent_of(_process: Pid) -> Option<Pid> {
+    None
+}
+
+pub(crate) fn pipes_of(_process: Pid) -> Pipes {
+    Pipes::default()
 }
 
 pub(crate) fn arguments_of(_process: Pid) -> Vec<String> {

@@ -8,7 +8,7 @@ use rustix::process::Pid;
 use crate::{
     arguments::{CommandFlags, Global, LeaseFlags},
     os::tree::Tree,
-    running::background::{self, Kind},
+    running::kinds::{self, Kind},
 };
 
 /// A command, and the locks that it runs under. Both are known before the fork.
@@ -69,9 +69,10 @@ impl<'a> LockedCommand<'a> {
         }
     }
 
-    /// The processes that must end before the lease does.
+    /// The processes that must end before the lease does. GnuPG's daemons do no work of their own, and all lines of a
+    /// crontab share them, so they are left out however a line ends.
     pub(crate) fn tree(&self, command: Option<Pid>) -> Tree {
         let tree = Tree::of(command);
-        if self.role == Role::CronJob { tree.sparing(background::SHARED_DAEMONS) } else { tree }
+        if self.role == Role::CronJob { tree.sparing(kinds::GNUPG_DAEMONS) } else { tree }
     }
 }

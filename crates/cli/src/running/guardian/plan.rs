@@ -47,6 +47,7 @@ pub(crate) struct Plan {
     deadline: Option<Moment>,
     phase: Phase,
     for_the_lease: bool,
+    is_stopped: bool,
     ends_with_supervisor: bool,
 }
 
@@ -60,6 +61,7 @@ impl Plan {
             deadline,
             phase: Phase::Running,
             for_the_lease: false,
+            is_stopped: false,
             ends_with_supervisor: false,
         }
     }
@@ -91,6 +93,7 @@ impl Plan {
             return None;
         }
         self.for_the_lease |= self.phase == Phase::Running;
+        self.note_stop();
         self.end(now, self.grace)
     }
 
@@ -101,6 +104,7 @@ impl Plan {
         }
         // If the lock is free already, another client can get it at once. Then the command gets no grace.
         let grace = if self.ends_with_supervisor { Duration::ZERO } else { self.grace.min(ORPHAN_GRACE) };
+        self.note_stop();
         self.end(now, grace)
     }
 
@@ -121,13 +125,28 @@ impl Plan {
         }
     }
 
+    /// Records that a signal has asked the run to end.
+    pub(crate) fn interrupted(&mut self, now: Moment) {
+        self.note_stop();
+        self.limit_lingering(now);
+    }
+
+    /// Whether a signal, the lease or the supervisor's death has stopped the run before it began to end by itself.
+    pub(crate) fn is_stopped(&self) -> bool {
+        self.is_stopped
+    }
+
+    pub(crate) fn grace(&self) -> Duration {
+        self.grace
+    }
+
     /// Whether the command has ended, and its other processes may still go on.
     pub(crate) fn is_lingering(&self) -> bool {
         matches!(self.phase, Phase::Lingering { .. })
     }
 
-    /// Records that the remaining processes have no work. Returns the step that is due at once.
-    pub(crate) fn idle(&mut self, now: Moment) -> Option<Step> {
+    /// Stops waiting for the processes that have outlived the command. Returns the step that is due at once.
+    pub(crate) fn end_leftovers(&mut self, now: Moment) -> Option<Step> {
         self.end(now, self.grace)
     }
 
@@ -167,6 +186,9 @@ impl Plan {
         }
 
         let in_danger = passed(self.kill_by());
+        if in_danger || passed(self.term_by()) {
+            self.note_stop();
+        }
         let grace_over = matches!(self.phase, Phase::Ending { kill_at } if now >= kill_at);
         if in_danger || grace_over {
             self.for_the_lease |= in_danger && self.phase == Phase::Running;
@@ -182,6 +204,10 @@ impl Plan {
             Phase::Lingering { until } if passed(until) || passed(self.term_by()) => self.end(now, self.grace),
             _ => None,
         }
+    }
+
+    fn note_stop(&mut self) {
+        self.is_stopped |= matches!(self.phase, Phase::Running | Phase::Lingering { .. });
     }
 
     /// Starts to end the command: KILL follows after `grace`. A later call can only move the KILL to an earlier time.

@@ -1,12 +1,13 @@
 //! Releases the locks that a killed `fencepost` still holds in the store.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, os::fd::OwnedFd};
 
 use fencepost::{
     claim::{Holding, Want},
     clock::{BootClock, Clock, Moment},
     lock::{Owner, RELEASE_TIMEOUT},
 };
+use rustix::fs::{FlockOperation, flock};
 
 use super::LockedCommand;
 use crate::{
@@ -22,25 +23,40 @@ pub(super) struct Unreleased {
     owners: BTreeMap<usize, String>,
     /// When the command was ordered to start.
     started: Option<Moment>,
+    /// The locked files that a surviving daemon may have inherited, so that closing them would free nothing.
+    files: Vec<OwnedFd>,
 }
 
 impl Unreleased {
     /// The locks of a command that starts now.
     pub(super) fn of(grant: &GrantInfo) -> Self {
-        Self { owners: grant.owners.iter().cloned().enumerate().collect(), started: Some(BootClock.now()) }
+        Self {
+            owners: grant.owners.iter().cloned().enumerate().collect(),
+            started: Some(BootClock.now()),
+            files: Vec::new(),
+        }
     }
 
     pub(super) fn add(&mut self, owner: &str, locks: &[usize]) {
         self.owners.extend(locks.iter().map(|lock| (*lock, owner.to_owned())));
     }
 
+    pub(super) fn share_with_survivors(&mut self, files: Vec<OwnedFd>) {
+        self.files = files;
+    }
+
     pub(super) fn clear(&mut self) {
         self.owners.clear();
+        self.files.clear();
     }
 }
 
 /// Releases all unreleased locks. It ignores errors, since the supervisor that would report them is dead.
 pub(super) fn abandoned_locks(locked: &LockedCommand<'_>, unreleased: &Unreleased) {
+    for file in &unreleased.files {
+        let _ = flock(file, FlockOperation::Unlock);
+    }
+
     let must_hold_on = unreleased.started.is_some_and(|started| BootClock.now().since(started) < locked.min_hold);
     if must_hold_on || unreleased.owners.is_empty() {
         return;

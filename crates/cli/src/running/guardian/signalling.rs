@@ -19,7 +19,10 @@ use rustix::process::{Pid, Signal};
 use super::{Guardian, plan::Step};
 use crate::{
     os::{self, fork, signals, tree},
-    running::{background::Kind, wire::Killed},
+    running::{
+        kinds::{Kind, Leftover},
+        wire::Killed,
+    },
 };
 
 impl Guardian<'_> {
@@ -54,11 +57,11 @@ impl Guardian<'_> {
         let groups = [self.job, os::group_of(self.command)];
         self.tree.alive().into_iter().filter_map(Pid::from_raw).find_map(|pid| {
             let is_reached = self.end.is_some() || groups.contains(&os::group_of(pid));
-            if !is_reached || pid == self.command || self.tripwire.is_shell(pid) {
+            if !is_reached || pid == self.command || Some(pid) == self.tripwire.shell() {
                 return None;
             }
-            let program = tree::program_unprepared_for(pid, signal)?;
-            let is_work = !only_waits(pid, &program) && Kind::of(pid, &program) == Some(Kind::Work);
+            let Leftover { program, kind, .. } = Leftover::of(pid, tree::program_unprepared_for(pid, signal)?)?;
+            let is_work = kind == Kind::Work && !only_waits(pid, &program);
             is_work.then_some(Killed { signal: signal.as_raw(), program })
         })
     }
@@ -91,6 +94,7 @@ impl Guardian<'_> {
     }
 
     pub(super) fn take(&mut self, step: Step) {
+        self.spare_survivors();
         match step {
             Step::Term => self.terminate(),
             Step::Kill | Step::GiveUp => self.kill(),

@@ -62,8 +62,8 @@ impl Tripwire {
         group.is_some_and(|group| test_kill_process_group(group).is_ok())
     }
 
-    pub(super) fn is_shell(&self, pid: Pid) -> bool {
-        self.shell.as_ref().is_some_and(|shell| Pid::from_child(shell) == pid)
+    pub(super) fn shell(&self) -> Option<Pid> {
+        self.shell.as_ref().map(Pid::from_child)
     }
 
     /// Ends the shell. Call it when its target has ended: from then on, an unrelated group can get the command's id.

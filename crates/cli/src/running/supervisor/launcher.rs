@@ -210,7 +210,7 @@ fn launcher_main(channel: Channel, global: &Global, mask: SigSet) -> io::Result<
     Ok(())
 }
 
-/// Forks the guardian, waits for its end, and kills the processes that it has left.
+/// Forks the guardian, and waits for its end. If it has died, kills the processes that it has left.
 fn keeper_main(launch: &Launch, received: Vec<OwnedFd>, global: &Global, mask: SigSet) -> io::Result<()> {
     // The command must not inherit them. `try_clone` sets close-on-exec; only Linux can receive descriptors with it.
     let descriptors = received.into_iter().map(|descriptor| descriptor.try_clone()).collect::<io::Result<Vec<_>>>()?;
@@ -229,6 +229,7 @@ fn keeper_main(launch: &Launch, received: Vec<OwnedFd>, global: &Global, mask: S
     loop {
         match rustix::process::wait(WaitOptions::UNTRACED) {
             Ok(Some((_, status))) if status.stopped() => guardian.resume(),
+            Ok(Some((_, status))) if status.exit_status() == Some(0) => return Ok(()),
             Err(Errno::INTR) => {}
             _ => break,
         }

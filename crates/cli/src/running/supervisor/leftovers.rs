@@ -1,4 +1,4 @@
-//! Follows the processes that outlive the command, and fails the run if their work was cut off.
+//! Follows the processes that outlive the command, and fails the run if their work has failed or was cut off.
 
 use rustix::process::Signal;
 
@@ -10,7 +10,7 @@ use crate::{
         exit::{self, Ending},
     },
     running::{
-        background::Programs,
+        background::{Failed, Programs},
         guardian::Role,
         wire::{Ended, Killed},
     },
@@ -101,6 +101,19 @@ impl Outcome {
             display::harmless(&program)
         ));
         Self { end: End::Code(ending.exit_code), cut_short: true, ..outcome }.failing_with(ending)
+    }
+
+    /// Turns a success into a failure if background work has `failed`.
+    pub(super) fn unless_failed(self, failed: Option<Failed>) -> Self {
+        let Some(Failed { program, code }) = failed else { return self };
+        let failure =
+            format!("the command's background work failed: {} exited with {code}", display::harmless(&program));
+        if self.end != End::Code(0) {
+            return Self { ending: self.ending.adding(failure), ..self };
+        }
+
+        let ending = Ending::coded("ended", code).saying(&failure).adding_any(self.ending.message).despite_quiet();
+        Self { ending, end: End::Code(code), failed_work: Some(failure), ..self }
     }
 
     /// Replaces the ending, but keeps its message.

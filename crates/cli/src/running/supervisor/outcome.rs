@@ -15,6 +15,8 @@ pub(crate) struct Outcome {
     pub(crate) cut_short: bool,
     /// Whether work that the command had left in the background was stopped. The exit code is then never 0.
     pub(crate) has_unfinished_work: bool,
+    /// The message about background work whose failure has turned the command's success into a failure.
+    pub(crate) failed_work: Option<String>,
     /// Whether the command has left processes that cannot be ended.
     pub(crate) runs_on: bool,
     /// Why the guardian stopped the command.
@@ -55,7 +57,7 @@ impl Outcome {
     pub(crate) fn reason(&self) -> Option<&str> {
         match self.end {
             End::Code(_) if self.cut_short => Some("a signal to fencepost interrupted the command"),
-            End::Code(_) => self.left_behind.as_deref(),
+            End::Code(_) => self.failed_work.as_deref().or(self.left_behind.as_deref()),
             End::Stopped => self.stopped_because.as_deref(),
             End::TooLate => Some("the lease ended before the command could start"),
             End::NotStarted => Some("the command could not be started"),
@@ -71,6 +73,7 @@ impl End {
             by_our_signal: ending.by_interrupt_key,
             cut_short: false,
             has_unfinished_work: false,
+            failed_work: None,
             ending,
             end: self,
             runs_on: false,

@@ -1,4 +1,4 @@
-//! The lines of a crontab share GnuPG's agent, whichever of them has started it.
+//! The lines of a crontab and other commands share GnuPG's agent, whichever of them has started it.
 
 use std::fs;
 
@@ -63,4 +63,24 @@ fn a_signature_survives_the_end_of_the_line_that_started_the_agent() {
         keyring.shell("gpg --verify backup && rm gate").with_code(0);
     }
     assert!(runs(&world, "short")[1]["reason"].is_null(), "a shared daemon is not worth a note");
+}
+
+#[test]
+#[cfg(not(fencepost_portable))]
+#[ignore = "needs gpg"]
+fn the_agent_outlives_a_command_that_ends_by_itself_unless_that_is_a_leader() {
+    let world = World::new();
+    let keyring = Keyring(&world);
+    let agent = "gpg-connect-agent 'getinfo pid' /bye | sed -n 's/^D //p'";
+    for (call, last, survives) in [
+        ("run a", "exit 0", true),
+        ("once a", "exit 3", true),
+        ("run a", "kill -TERM \\$\\$", false),
+        ("elect --once a", "exit 0", false),
+    ] {
+        keyring.stop_agent();
+        let finished = keyring.shell(&format!("$FENCEPOST {call} --grace=500ms -- sh -c \"{agent}; {last}\""));
+        let agent = rustix::process::Pid::from_raw(finished.stdout.trim().parse().unwrap()).unwrap();
+        assert_eq!(is_alive(agent), survives, "{call}, {last}: {}", finished.stderr);
+    }
 }

@@ -40,6 +40,51 @@ fn background_work_finishes_under_the_lock_however_the_shell_has_started_it() {
 }
 
 #[test]
+#[cfg(not(fencepost_portable))]
+fn background_work_that_fails_is_reported_and_not_repeated() {
+    for start in ["", "setsid"] {
+        let world = World::new();
+        let work = format!("{start} sh -c '{AT_THE_GATE}; exit 3' &");
+        write(&world, &begun(&world, "a", &work));
+        let host = Host::start(&world, &["--attempts=3"]);
+        host.await_log("a: succeeded");
+        open_gate(&world);
+        host.await_log("a: failed after");
+        assert_run(&runs(&world, "a")[0], "failed", "background work failed: sh exited with 3");
+        assert_eq!(runs(&world, "a")[0]["exit_code"], 3);
+        world.finish(&["jobs", "--check"]).with_code(79);
+        assert_is_settled(&world);
+        assert_eq!(host.stop().matches("a: runs").count(), 1);
+    }
+}
+
+#[test]
+#[cfg(not(fencepost_portable))]
+#[ignore = "timed"]
+fn a_host_that_learns_late_of_failed_background_work_does_not_repeat_it_either() {
+    let world = World::new();
+    write(&world, &begun(&world, "a", &format!("echo $PPID; {AT_THE_GATE}; (sleep 1.5; exit 3) &")));
+    let mut host = Host::start(&world, &["--attempts=3", "--no-prefix"]);
+    let guardian = host.process.line();
+    host.process.signal(Signal::STOP);
+    open_gate(&world);
+    let children = format!("/proc/{guardian}/task/{guardian}/children");
+    eventually(|| fs::read_to_string(&children).unwrap().is_empty());
+    thread::sleep(Duration::from_millis(200)); // for the guardian's last report
+    host.process.signal(Signal::CONT);
+    host.await_log("a: failed after");
+    assert_is_settled(&world);
+    assert_eq!(host.stop().matches("a: runs").count(), 1);
+}
+
+/// Checks that not even a host with attempts left runs the latest tick of the job `a`.
+#[cfg(not(fencepost_portable))]
+fn assert_is_settled(world: &World) {
+    let flags = ["--schedule", &daily().0, "--time-zone=UTC", "--attempts=9", "--retry-pause=0s"];
+    world.run(&flags, "a", "true").ended().with_code(75);
+}
+
+#[test]
 #[ignore = "timed"]
 fn agents_stay_for_background_work_and_then_free_the_lock() {
     let world = World::new();

@@ -65,18 +65,6 @@ fn work_that_is_cut_off_fails_the_run_and_leaves_no_result() {
 }
 
 #[test]
-#[cfg(not(fencepost_portable))]
-fn a_detached_daemon_is_named_and_ended_and_fails_nothing() {
-    let world = World::new();
-    let script = "echo $(setsid sh -c 'echo $$; exec sleep 1000 >&- 2>&-' &); sleep 0.1";
-    let call = ["-q", "once", "--grace=0s", "a", "--", "sh", "-c", script];
-    let first = world.finish(&call).with_code(0);
-    assert!(first.stderr.contains("ended 1 process that the command left behind: s"), "{}", first.stderr);
-    assert!(!crate::world::is_alive(rustix::process::Pid::from_raw(first.stdout.trim().parse().unwrap()).unwrap()));
-    assert_eq!(world.finish(&call).stdout, first.stdout);
-}
-
-#[test]
 fn a_leader_hands_over_in_spite_of_its_leftovers() {
     let world = World::new();
     let ended = with_upload(&world, "elect --once --grace=0s a", "true").ended().with_code(0);

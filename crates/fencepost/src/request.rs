@@ -63,13 +63,21 @@ pub struct LockRequest<P, H = Exclusive> {
 pub(crate) struct LeaseOptions {
     pub(crate) ttl: Duration,
     pub(crate) wait: Wait,
+    /// If not, a busy lock ends the request at once, and `wait` only limits how long the store may take.
+    pub(crate) may_queue: bool,
     pub(crate) labels: Vec<(String, String)>,
     pub(crate) upkeep: Upkeep,
 }
 
 impl Default for LeaseOptions {
     fn default() -> Self {
-        Self { ttl: Ttl::DEFAULT.get(), wait: Wait::Forever, labels: Vec::new(), upkeep: Upkeep::default() }
+        Self {
+            ttl: Ttl::DEFAULT.get(),
+            wait: Wait::Forever,
+            may_queue: true,
+            labels: Vec::new(),
+            upkeep: Upkeep::default(),
+        }
     }
 }
 

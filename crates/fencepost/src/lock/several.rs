@@ -13,6 +13,7 @@ use std::{collections::BTreeSet, fmt::Display, future::Future, time::Duration};
 
 use fencepost_core::{
     claim::{Attempt, Contention, Holding, LossReason, Mode, Release, Want},
+    clock,
     error::{Error, ErrorKind, Operation},
     fence::Fence,
     limits::Wait,
@@ -26,7 +27,7 @@ use futures_util::{
 };
 
 use crate::{
-    lease::Lease,
+    lease::{Lease, RELEASE_TIMEOUT},
     lock::Exclusive,
     locks::Locks,
     request::{LeaseOptions, acquire_lease, lease_options},
@@ -34,6 +35,10 @@ use crate::{
 
 /// The maximum number of locks in one request.
 pub const MAX_NAMES: usize = 1_000;
+
+/// How long a failed request with a wait timeout waits for the release of the locks that it has got. A store that has
+/// stopped answering would otherwise add the whole timeout of a release to the wait.
+const RELEASE_WITHIN: Duration = Duration::from_millis(300);
 
 /// A request that takes several locks, either all or none. Created by [`Locks::several`](crate::Locks::several).
 ///
@@ -76,6 +81,13 @@ impl<P: Purpose> SeveralRequest<P> {
 
     lease_options!();
 
+    /// For the service: reports a busy lock at once, so that the wait timeout only limits how long the store may take.
+    #[doc(hidden)]
+    pub fn without_queueing(mut self) -> Self {
+        self.options.may_queue = false;
+        self
+    }
+
     /// Tries to take all the locks. **This returns `Ok` even when one of them is busy**, so match on the result.
     ///
     /// Some stores grant the locks in one step if all are free. Otherwise the request takes them one by one in the
@@ -105,11 +117,13 @@ impl<P: Purpose> SeveralRequest<P> {
     /// Like `attempt`, but if it gets only some of the locks, it waits for their release.
     #[doc(hidden)] // for the service
     pub async fn acquire_or_release(self) -> Result<Attempt<Several<P>>, Error> {
+        let clock = self.locks.clock().clone();
+        let limit = if matches!(self.options.wait, Wait::AtMost(_)) { RELEASE_WITHIN } else { RELEASE_TIMEOUT };
         let mut several = Several { leases: Vec::new() };
         let Some(failure) = self.take_into(&mut several).await.transpose() else {
             return Ok(Attempt::Acquired(several));
         };
-        let _ = several.release().await; // if it fails, the drop repeats it
+        let _ = clock::within(&*clock, limit, several.release()).await; // if it fails, the drop repeats it
         failure.map(Attempt::Busy)
     }
 
@@ -131,7 +145,9 @@ impl<P: Purpose> SeveralRequest<P> {
                     several.leases.push(lease);
                     return Ok(None);
                 }
-                Ok(Attempt::Busy(busy)) if names.len() == 1 || rest() == Wait::Once => return Ok(Some(busy)),
+                Ok(Attempt::Busy(busy)) if names.len() == 1 || rest() == Wait::Once || !self.options.may_queue => {
+                    return Ok(Some(busy));
+                }
                 // A store without a queue for several at once.
                 Ok(Attempt::Busy(_)) => {}
                 // These are more than the store takes in one step.

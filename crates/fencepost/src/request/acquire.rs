@@ -57,8 +57,9 @@ pub(crate) async fn acquire_lease<P: Purpose, H: Hold>(
     client.stored_passwords.check(&claim)?;
     client.watchdog.check_runtime();
 
+    let patience = if options.may_queue && options.wait != Wait::Once { Patience::Queue } else { Patience::Once };
     let acquire = Acquire::new(client, claim, options.upkeep);
-    Ok(match acquire.run(options.wait).await? {
+    Ok(match acquire.run(options.wait, patience).await? {
         Attempt::Acquired((machine, grant)) => Attempt::Acquired(acquire.into_lease(machine, grant)),
         Attempt::Busy(mut busy) => {
             busy.holder.iter_mut().for_each(|holder| holder.claimant = holder.claimant.without_process());
@@ -94,20 +95,23 @@ impl Acquire {
         Self { client, claim: Mutex::new(claim), upkeep, progress: Mutex::default(), _pending }
     }
 
-    async fn run(&self, wait: Wait) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
+    async fn run(&self, wait: Wait, patience: Patience) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
         tokio::select! {
             biased;
             error = self.client.closing() => {
                 let has_asked = self.with_progress(|progress| progress.last_request.is_some());
                 Err(if has_asked { error } else { error.not_applied() })
             }
-            outcome = self.claim_with_retries(wait) => outcome,
+            outcome = self.claim_with_retries(wait, patience) => outcome,
             span = self.waiting_time_over(wait) => self.timed_out(span),
         }
     }
 
-    async fn claim_with_retries(&self, wait: Wait) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
-        let patience = if wait == Wait::Once { Patience::Once } else { Patience::Queue };
+    async fn claim_with_retries(
+        &self,
+        wait: Wait,
+        patience: Patience,
+    ) -> Result<Attempt<(LeaseMachine, Grant)>, Error> {
         let mut outage = Outage::since(self.client.clock.now());
         loop {
             let error = match self.claim_once(patience, &mut outage).await {

@@ -172,7 +172,7 @@ impl Client {
 
     /// Passes a lease that has no guard to the cleaner, which tries for at least its `remaining` time.
     pub(crate) fn release_detached(&self, holding: Holding, remaining: Duration) {
-        let ttl = Ttl::new(remaining).unwrap_or(Ttl::DEFAULT);
+        let ttl = Ttl::new(remaining.min(Ttl::MAX)).unwrap_or(Ttl::DEFAULT);
         let claim = Claim { holding, ttl, claimant: self.claimant.clone() };
         self.cleaner.release(Arc::new(claim), LastRequest::Answered);
     }

@@ -14,9 +14,9 @@ use futures_util::{FutureExt, StreamExt, stream::FuturesUnordered};
 use tokio::sync::watch;
 
 use crate::{
-    cancellable::Cancellable, config::Config, leaderships::Leaderships, parent::ParentLeases, problem::Problem,
-    renewables::Renewables, rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams,
-    token_file::TokenFile, usage::Usage, watcher::Watcher,
+    cancellable::Cancellable, config::Config, known_leases::KnownLeases, leaderships::Leaderships, problem::Problem,
+    rewriting::Warnings, session_leases::SessionLeases, stopping::Stopping, streams::Streams, token_file::TokenFile,
+    usage::Usage, watcher::Watcher,
 };
 
 /// How many leases of its parent a private service releases at a time.
@@ -31,8 +31,7 @@ pub(crate) struct App {
     pub(crate) stopping: Stopping,
     pub(crate) tokens: Option<TokenFile>,
     pub(crate) session_leases: SessionLeases,
-    pub(crate) parent_leases: ParentLeases,
-    pub(crate) renewables: Renewables,
+    pub(crate) known_leases: KnownLeases,
     pub(crate) streams: Streams,
     pub(crate) cancellable: Cancellable,
     pub(crate) usage: Usage,
@@ -42,6 +41,8 @@ pub(crate) struct App {
     pub(crate) losses: DetachedLosses,
     /// Whether the stop may free leases before the end that their clients know.
     is_hurried: AtomicBool,
+    /// Whether the parent of this private service has ended, so that the stop releases its leases.
+    releases_at_end: AtomicBool,
     /// Has a receiver for each task of [`App::record`].
     recordings: watch::Sender<()>,
 }
@@ -55,8 +56,7 @@ impl App {
             stopping,
             tokens,
             session_leases: SessionLeases::default(),
-            parent_leases: ParentLeases::default(),
-            renewables: Renewables::default(),
+            known_leases: KnownLeases::default(),
             streams: Streams::default(),
             cancellable: Cancellable::default(),
             usage: Usage::default(),
@@ -64,6 +64,7 @@ impl App {
             warnings: Warnings::default(),
             leaderships: Leaderships::default(),
             is_hurried: AtomicBool::new(false),
+            releases_at_end: AtomicBool::new(false),
             recordings: watch::Sender::new(()),
         }
     }
@@ -80,7 +81,7 @@ impl App {
 
     /// Keeps the final releases of a private service from overtaking [`App::record`]. `false` if the time ran out.
     pub(crate) async fn await_recordings(&self) -> bool {
-        !self.parent_leases.are_released_at_end()
+        !self.releases_at_end.load(SeqCst)
             || clock::within(&**self.locks.clock(), RECORD_WITHIN, self.recordings.closed()).await.is_some()
     }
 
@@ -89,7 +90,7 @@ impl App {
     pub(crate) fn must_wait(&self) -> bool {
         self.session_leases.count() > 0
             && self.locks.capabilities().grants_end_with_process()
-            && !self.parent_leases.are_released_at_end()
+            && !self.releases_at_end.load(SeqCst)
     }
 
     /// The end of the last lease that a stop has to wait for, even beyond the grace.
@@ -102,6 +103,10 @@ impl App {
         self.is_hurried.store(true, SeqCst);
     }
 
+    pub(crate) fn release_leases_at_end(&self) {
+        self.releases_at_end.store(true, SeqCst);
+    }
+
     /// The latest end that a renewal may promise. If leases end with this process, that is the end of a stop's grace.
     pub(crate) fn renews_until(&self) -> Moment {
         self.stopping.at().filter(|_| self.locks.capabilities().grants_end_with_process()).unwrap_or(Moment::END)
@@ -110,7 +115,9 @@ impl App {
     /// Stops renewing the detached leases that the service keeps. They end after their TTL, or now if the store has no
     /// TTLs.
     pub(crate) async fn leave(&self) {
-        self.release_leases_of_parent().await;
+        if self.releases_at_end.load(SeqCst) {
+            self.release_leases_of_parent().await;
+        }
         let left = self.session_leases.take_all();
         if !left.is_empty() && !self.locks.capabilities().expires {
             let count = left.len();
@@ -126,14 +133,14 @@ impl App {
 
     async fn release_leases_of_parent(&self) {
         let mut running = FuturesUnordered::new();
-        for (owner, lease) in self.parent_leases.take_those_to_release() {
+        for lease in self.known_leases.take_all() {
             if running.len() == RELEASES_AT_ONCE {
                 running.next().await;
             }
             running.push(async move {
                 // After a failure, the cleaner goes on while the client of the store closes.
                 let _ = match lease.term {
-                    Some(term) => self.resign(lease.holding.name(), &owner, term).await,
+                    Some(term) => self.resign(lease.holding.name(), &lease.holding.owner, term).await,
                     None => self.release_holding(&lease.holding).await,
                 };
             });

@@ -39,7 +39,7 @@ impl App {
         }
         let names: Vec<_> = locks.iter().map(|name| checked_name("locks", name, access)).collect::<Result<_, _>>()?;
         // This saves the search for repeated names, which takes milliseconds for a thousand.
-        if let Some(known) = self.renewables.get(&names, &owner, self.now()) {
+        if let Some(known) = self.known_leases.renewable(&names, &owner) {
             return Ok(known.claim.holding.clone());
         }
         // A store that never grants several locks together would only look at the first.

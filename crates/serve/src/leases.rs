@@ -12,11 +12,11 @@
 //! does not renew, so a TTL means the same on every store.
 //!
 //! **A private service finishes a failed release in the background**, because its only client has given the lease up.
-//! Rejected: the same for a shared service, whose clients may go on working and renewing after a failed release.
+//! A shared service does so only if its answer is final, since its clients may go on working and renewing after an error.
 
 pub(crate) mod renewal;
 
-use std::{sync::Arc, time::Duration};
+use std::{mem, sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, response::IntoResponse};
 use fencepost::{
@@ -37,9 +37,9 @@ use crate::{
     caller::Caller,
     hold::Request,
     input::{self, Body, Name, Named, Taking},
+    known_leases::Renewable,
     labels,
     problem::{self, Problem},
-    renewables::Renewable,
     view::millis,
 };
 
@@ -162,8 +162,7 @@ impl App {
         }
         let remaining = if self.locks.capabilities().any_client_renews() {
             let remaining = lease.detach().await.map_err(not_handed_over)?.unwrap_or(ttl);
-            let renewable = Renewable { claim: claim.clone(), hold_until: hold_until.unwrap_or(Moment::END) };
-            self.renewables.insert(renewable, self.now());
+            self.remember(Renewable { claim: claim.clone(), hold_until: hold_until.unwrap_or(Moment::END) });
             remaining
         } else {
             self.has_room()?; // again, since many requests can have waited at once
@@ -195,7 +194,6 @@ impl App {
 
     pub(crate) async fn release_holding(&self, holding: &Holding) -> Result<(), Problem> {
         let (name, owner) = (holding.name(), &holding.owner);
-        self.renewables.remove(owner);
         // End the holder's stream also if the caller disconnects or the reply is lost: the store may have released the
         // lock.
         let _stream = Presence::until(|| self.streams.released(name, owner));
@@ -213,7 +211,7 @@ impl App {
         })?;
         unfinished.stay(); // the store has answered, so the cleaner is not needed
 
-        let was_cleaned_up = self.parent_leases.remove(owner).is_some_and(|lease| lease.was_cleaned_up(self.now()));
+        let was_cleaned_up = self.known_leases.remove(owner).is_some_and(|lease| lease.was_cleaned_up(self.now()));
         let (why, reason) = match released {
             Release::Released => return Ok(()),
             Release::AlreadyExpired => ("it had expired, or was released before", LossReason::Expired),
@@ -234,16 +232,34 @@ impl App {
     /// the release to the library's cleaner.
     pub(crate) fn clean_up_on_drop(&self, holding: &Holding) -> Presence<impl FnOnce()> {
         Presence::until(move || {
-            if let Some(remaining) = self.parent_leases.pass_to_cleaner(holding, self.now()) {
-                self.locks.release_in_background(holding.clone(), remaining);
+            if self.known_leases.is_private() {
+                self.release_in_background(holding);
             }
         })
+    }
+
+    /// Has the library's cleaner repeat a release for as long as the lease could last, unless it does so already.
+    pub(crate) fn release_in_background(&self, holding: &Holding) {
+        drop(self.session_leases.remove(holding.name(), &holding.owner)); // or the library would go on renewing it
+        let lasts = self.known_leases.upsert(holding, self.now(), |lease| {
+            let is_new = !mem::replace(&mut lease.is_with_cleaner, true);
+            is_new.then(|| lease.lasts_at_most())
+        });
+        if let Some(lasts) = lasts {
+            self.locks.release_in_background(holding.clone(), lasts);
+        }
+    }
+
+    /// Drops what the service keeps of a lease that has ended. A session lease is then released in the background.
+    pub(crate) fn forget(&self, name: &LockName, owner: &Owner) {
+        self.known_leases.remove(owner);
+        drop(self.session_leases.remove(name, owner));
     }
 
     /// Notes that the client is told to count on its lease for the time `left`.
     pub(crate) fn note_promise(&self, holding: &Holding, left: Duration) {
         let now = self.now();
-        self.parent_leases.insert(holding, now, now.after(left));
+        self.known_leases.upsert(holding, now, |lease| lease.ends = now.after(left));
     }
 
     fn granted(&self, holding: &Holding, fence: Option<Fence>, slots: &[u32], left: Duration) -> Granted {
@@ -276,7 +292,7 @@ impl App {
         }
         if expires_in > labels::ttl_of(holder) {
             // The client is about to rely on this extension, so a batch must not renew with the remembered TTL.
-            self.renewables.remove(&holding.owner);
+            self.known_leases.update(&holding.owner, |lease| lease.renewable = None);
         }
         Ok(self.left(asked_at, expires_in.saturating_sub(self.locks.capabilities().precision)).min(most))
     }

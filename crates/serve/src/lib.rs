@@ -32,6 +32,7 @@ mod hold;
 mod input;
 mod jobs;
 mod keep_alive;
+mod known_leases;
 mod labels;
 mod leader;
 mod leaderships;
@@ -44,11 +45,9 @@ mod once;
 mod os;
 mod own_user;
 mod page;
-mod parent;
 mod private_routes;
 mod probes;
 mod problem;
-mod renewables;
 mod rewriting;
 mod router;
 mod server;
@@ -63,7 +62,7 @@ mod watch;
 mod watcher;
 
 #[doc(hidden)]
-pub use crate::{config::Private, cron_probes::CronProbes, parent::AtEnd};
+pub use crate::{config::Private, cron_probes::CronProbes, server::AtEnd};
 pub use crate::{
     config::{Config, Listen, Tls},
     leader::LeaderPage,

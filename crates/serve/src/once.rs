@@ -199,7 +199,6 @@ async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusC
 
     // `keep` releases the lease too, so it counts a loss for the metrics as `App::release` does: only the first time.
     let is_first = app.losses.note_release(&owner);
-    app.renewables.remove(&owner);
     let once = app.locks.once(key.as_str());
     let kept = if is_unsent {
         match once.keep(&owner, &Unsent).await {
@@ -219,14 +218,10 @@ async fn keep_result(app: Arc<App>, key: LockName, keep: Keep) -> Result<StatusC
         }
     }
     if !matches!(kept, Err(NotKept::Unknown(_))) {
-        // The release in `keep` can have failed. A dropped lease is released in the background.
-        drop(app.session_leases.remove(&lock(&key)?, &owner));
+        app.forget(&lock(&key)?, &owner); // `keep` has released the lease, or goes on trying
     }
     match kept {
-        Ok(()) => {
-            app.parent_leases.remove(&owner);
-            Ok(StatusCode::NO_CONTENT)
-        }
+        Ok(()) => Ok(StatusCode::NO_CONTENT),
         Err(why) => Err(app.not_kept(&key, why).await?),
     }
 }

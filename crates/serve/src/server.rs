@@ -34,9 +34,7 @@ use crate::{
     connection::{Listener, Peer, Stream},
     frames, health,
     keep_alive::{IDLE_LIMIT, KeepAlive},
-    multiplex, names,
-    parent::AtEnd,
-    rewriting, router,
+    multiplex, names, rewriting, router,
     stopping::Stopping,
     tls,
     token_file::TokenFile,
@@ -61,6 +59,16 @@ pub struct Service {
     listener: Listener,
     address: Listen,
     stop: watch::Sender<Option<Moment>>,
+}
+
+/// What a private service does with the leases of its parent when it ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum AtEnd {
+    /// They last until their TTL is over, and another service can renew them.
+    Keep,
+    /// It releases those that it has granted or renewed.
+    Release,
 }
 
 impl Service {
@@ -133,16 +141,21 @@ impl Service {
     #[doc(hidden)]
     pub async fn run_for_parent(self, stop: impl Future<Output = AtEnd>) {
         let app = self.app.clone();
-        app.parent_leases.start_tracking();
+        app.known_leases.make_private();
         app.hurry(); // its only client decides when it stops
-        self.run(async { app.parent_leases.decide(stop.await) }).await;
+        self.run(async {
+            if stop.await == AtEnd::Release {
+                app.release_leases_at_end();
+            }
+        })
+        .await;
     }
 
     /// For [`run_for_parent`](Service::run_for_parent): returns a function that tells whether the parent has a lease.
     #[doc(hidden)]
     pub fn parent_has_leases(&self) -> impl Fn() -> bool + use<> {
         let app = self.app.clone();
-        move || app.parent_leases.any_lasts(app.locks.clock().now())
+        move || app.known_leases.any_lasts(app.locks.clock().now())
     }
 
     /// In a box, so that this crate compiles the server, and not the program that awaits it.

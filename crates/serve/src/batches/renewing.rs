@@ -29,10 +29,10 @@ use crate::{
     auth::Access,
     elections::detached::Incumbent,
     input::{self, Batch, FenceInput, Span},
+    known_leases::Renewable,
     leases::{NOT_HELD, renewal::Plan},
     once,
     problem::{self, Problem},
-    renewables::Renewable,
     view::millis,
 };
 

@@ -25,9 +25,6 @@ use crate::{
     problem::Problem,
 };
 
-/// How long the service repeats a release that its client won't. A release doesn't name its TTL, so this is the default.
-const KEEP_RELEASING: Duration = Duration::from_secs(30);
-
 /// The locks to take together.
 #[derive(Debug, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -39,6 +36,8 @@ pub(crate) struct TakingSeveral {
     ttl: Option<Span>,
     /// How long to wait for all the locks together.
     wait: Option<Span>,
+    /// With `false`, a busy lock ends the request at once, and `wait` only limits how long the store may take.
+    queue: Option<bool>,
     /// The longest time that a lock may be held, with all renewals: at least 10 ms.
     max_hold: Option<Span>,
     /// Who holds or waits, for people who look at the locks. The default is the client's address.
@@ -94,7 +93,7 @@ pub(crate) async fn take_several(
     State(app): State<Arc<App>>,
     access: Access,
     peer: Peer,
-    Batch(TakingSeveral { names, ttl, wait, max_hold, client }): Batch<TakingSeveral>,
+    Batch(TakingSeveral { names, ttl, wait, queue, max_hold, client }): Batch<TakingSeveral>,
 ) -> Result<(StatusCode, Json<TakenSeveral>), Problem> {
     check_count("names", names.len())?;
     let names: Vec<_> = names.iter().map(|name| checked_name("names", name, &access)).collect::<Result<_, _>>()?;
@@ -107,6 +106,7 @@ pub(crate) async fn take_several(
     let ttl = request.detach(&app);
     let wait = wait.map_or(Wait::Once, |span| Wait::from(Duration::from(span)));
     let several = app.locks.several(names.iter().map(LockName::as_str)).with(request.options()).wait(wait);
+    let several = if queue == Some(false) { several.without_queueing() } else { several };
     match app.stopping.unless_begun(several.acquire_or_release()).await? {
         Attempt::Busy(busy) => {
             let lock = busy.lock.as_ref().unwrap_or(first).as_str();
@@ -125,8 +125,7 @@ async fn hand_over_all(app: &App, several: Several<Efficiency>, ttl: Duration) -
     let claims: Vec<Arc<Claim>> = leases.iter().map(|lease| lease.claim().clone()).collect();
     let undelivered = Presence::until(|| {
         for claim in &claims {
-            app.parent_leases.remove(claim.owner());
-            drop(app.session_leases.remove(claim.name(), claim.owner()));
+            app.forget(claim.name(), claim.owner());
             app.locks.release_in_background(claim.holding.clone(), ttl);
         }
     });
@@ -167,7 +166,7 @@ pub(crate) async fn release_several(
     // A loss comes first, because a repeated request could not tell it from its own earlier release (L1).
     if let Some((_, loss)) = lost.pop() {
         for (holding, _) in unreleased {
-            app.locks.release_in_background(holding, KEEP_RELEASING);
+            app.release_in_background(&holding);
         }
         return Err(loss);
     }

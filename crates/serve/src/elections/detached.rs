@@ -81,7 +81,7 @@ pub(crate) async fn campaign(
     let lease = leadership.into_lease().await.in_any_mode();
     let owner = *lease.owner();
     let lease = app.hand_over(lease, ttl).await?;
-    app.parent_leases.set_term(&owner, term);
+    app.known_leases.update(&owner, |known| known.term = Some(term));
     app.leaderships.note_win(&request.name, owner, tenure(&app, &lease), &**app.locks.clock());
     Ok((StatusCode::CREATED, Json(Elected { lease, term, term_str: term.to_string() })))
 }
@@ -122,7 +122,7 @@ impl App {
         let Incumbent { owner, term, word } = incumbent;
         let word = checked_value(Some(word))?;
         let (granted, holder) = self.read_and_renew(name, &owner).await?;
-        self.parent_leases.set_term(&owner, term.get());
+        self.known_leases.update(&owner, |known| known.term = Some(term.get()));
         self.leaderships.note_renewal(name, owner, tenure(self, &granted), &**self.locks.clock());
 
         let ttl = labels::ttl_of(&holder).min(self.may_be_held(&holder));

@@ -6,6 +6,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{Json, extract::State};
 use fencepost::{
     Efficiency, Error, ErrorKind, Lease, LockName,
+    claim::Holding,
     clock::{self, wall_unix_ms},
     jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED, is_refusal},
     lock::{AnyMode, Owner},
@@ -309,8 +310,7 @@ async fn hand_over(
         turn.detach().await;
         let granted = app.hand_over(lease, ttl).await;
         // Dropping this guard gives the attempt back. If the request is gone, it is dropped with the task's result.
-        let undelivered =
-            Presence::until(move || drop(tokio::spawn(end_run(app, name, owner, Ended::NotStarted, None))));
+        let undelivered = Presence::until(move || drop(tokio::spawn(give_back(app, name, owner))));
         (granted, undelivered)
     });
 
@@ -318,6 +318,13 @@ async fn hand_over(
     let granted = granted?;
     undelivered.stay();
     Ok(granted)
+}
+
+/// Ends a run that no client knows of, so nobody would repeat this after an error.
+async fn give_back(app: Arc<App>, name: LockName, owner: Owner) {
+    if end_run(app.clone(), name.clone(), owner, Ended::NotStarted, None).await.is_err() {
+        app.release_in_background(&Holding::exclusive(name, owner));
+    }
 }
 
 /// Record the end of a run, and release its lock
@@ -357,7 +364,10 @@ async fn end_run(
     // After any other error, the client repeats the request, and must keep its lock until then.
     if recorded.as_ref().err().is_none_or(|error| matches!(error.kind(), ErrorKind::Lost(_))) {
         // The outcome stands even if the release fails or finds the lease gone. `release` adds a loss to the metrics.
-        let _ = app.release(&name, &owner).await;
+        let holding = Holding::exclusive(name, owner);
+        if app.release_holding(&holding).await.is_err_and(|problem| !problem.is_lost()) {
+            app.release_in_background(&holding);
+        }
     }
     recorded
 }

@@ -13,9 +13,9 @@ use fencepost::{
 use super::{Granted, NOT_HELD};
 use crate::{
     app::App,
+    known_leases::Renewable,
     labels,
     problem::{self, Problem},
-    renewables::Renewable,
 };
 
 /// What a renewal has to do in the store.
@@ -56,7 +56,7 @@ impl App {
         if let Some(renewed) = self.session_leases.renew(holding, now, self.renews_until()) {
             return renewed.ok().map(Plan::Lasts);
         }
-        let known = self.renewables.get(holding.wants().iter().map(|want| &want.name), &holding.owner, now)?;
+        let known = self.known_leases.renewable(holding.wants().iter().map(|want| &want.name), &holding.owner)?;
         let has_whole_ttl_left = now.after(known.claim.ttl.get()) <= known.hold_until;
         has_whole_ttl_left.then_some(Plan::Extend(known))
     }
@@ -88,9 +88,15 @@ impl App {
 
         // A batch can reuse this claim only if the later renewals have the same TTL.
         if ttl.get() == labels::ttl_of(holder) {
-            self.renewables.insert(renewable.clone(), self.now());
+            self.remember(renewable.clone());
         }
         Ok(Plan::Extend(renewable))
+    }
+
+    /// Saves a batch the read before its next renewal of this lease.
+    pub(super) fn remember(&self, renewable: Renewable) {
+        let claim = renewable.claim.clone();
+        self.known_leases.upsert(&claim.holding, self.now(), |lease| lease.renewable = Some(renewable));
     }
 
     /// Reads the store's answer. Returns how long the lease lasts now, or `None` if the store no longer has it.

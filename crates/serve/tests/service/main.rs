@@ -16,6 +16,7 @@ mod listing;
 mod metrics;
 mod multiplex;
 mod once;
+mod outages;
 mod page;
 mod pausing;
 mod proxies;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use crate::world::{Answer, World};
 
 /// The body of `begin` with a daily schedule whose ticks are half a day away.
-fn daily(mut more: Value) -> String {
+pub(crate) fn daily(mut more: Value) -> String {
     let hour = instant(wall_unix_ms(&BootClock) + 12 * 3_600_000)[11..13].to_owned();
     more["schedule"] = format!("0 {hour} * * *").into();
     more.to_string()

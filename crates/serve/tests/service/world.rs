@@ -6,10 +6,11 @@ use std::{
     time::Duration,
 };
 
-use fencepost::{Efficiency, Fence, Locks};
+use fencepost::{Efficiency, Fence, Locks, LocksBuilder};
 use fencepost_core::clock::{BootClock, Clock};
-use fencepost_serve::{Config, Listen, Service};
+use fencepost_serve::{AtEnd, Config, Listen, Service};
 pub(crate) use fencepost_servers::eventually;
+use futures_util::FutureExt;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{runtime::Runtime, sync::oneshot, task::JoinHandle};
@@ -25,7 +26,14 @@ pub(crate) struct World {
     stop: Option<oneshot::Sender<()>>,
     hurry: Option<oneshot::Sender<()>>,
     service: Option<JoinHandle<()>>,
-    _directory: TempDir,
+    directory: Option<TempDir>,
+}
+
+/// Whom a service serves.
+#[derive(Clone, Copy)]
+pub(crate) enum Kind {
+    Shared,
+    Private,
 }
 
 impl World {
@@ -50,15 +58,26 @@ impl World {
     fn start(store: Option<&str>, group: Option<&str>, set: impl FnOnce(&mut Config)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let store = store.map_or_else(|| format!("file:{}/locks", directory.path().display()), str::to_owned);
+        let builder = Locks::builder(&store).metric_groups(group);
+        let mut world = Self::run(&store, builder, Kind::Shared, set);
+        world.directory = Some(directory);
+        world
+    }
+
+    /// The service opens `store` through `builder`.
+    pub(crate) fn of(store: &str, builder: LocksBuilder<'_>, kind: Kind) -> Self {
+        Self::run(store, builder, kind, |_| {})
+    }
+
+    fn run(store: &str, builder: LocksBuilder<'_>, kind: Kind, set: impl FnOnce(&mut Config)) -> Self {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let mut config = Config::default();
         config.listen = Listen::Tcp("127.0.0.1:0".parse().unwrap());
         set(&mut config);
 
         let (service, locks) = runtime.block_on(async {
-            let locks = Locks::builder(&store).metric_groups(group).open().await.unwrap();
-            let service = Service::bind(locks, config).await.unwrap();
-            (service, Locks::open(&store).await.unwrap().for_efficiency())
+            let service = Service::bind(builder.open().await.unwrap(), config).await.unwrap();
+            (service, Locks::open(store).await.unwrap().for_efficiency())
         });
         let Listen::Tcp(address) = *service.address() else { panic!("it listens elsewhere") };
         let (stop, stopped) = oneshot::channel();
@@ -72,17 +91,12 @@ impl World {
                 std::future::pending().await
             }
         };
-        let service = runtime.spawn(service.run_until(stopped, hurried));
+        let service = match kind {
+            Kind::Shared => runtime.spawn(service.run_until(stopped, hurried)),
+            Kind::Private => runtime.spawn(service.run_for_parent(stopped.map(|()| AtEnd::Keep))),
+        };
 
-        Self {
-            address,
-            locks,
-            runtime,
-            stop: Some(stop),
-            hurry: Some(hurry),
-            service: Some(service),
-            _directory: directory,
-        }
+        Self { address, locks, runtime, stop: Some(stop), hurry: Some(hurry), service: Some(service), directory: None }
     }
 
     /// From now on, no fence fits a double.

@@ -11,8 +11,10 @@ import fencepost.FencedRow;
 import fencepost.FencedWork;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
+import fencepost.OnceKeys;
 import fencepost.Options;
 import fencepost.TransactionLock;
+import fencepost.TransactionWork;
 import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
@@ -57,8 +59,20 @@ class DatabaseCaller {
     void serve() throws Exception {
         for (String line = INPUT.readLine(); line != null; line = INPUT.readLine()) {
             JsonObject given = JsonParser.parseString(line).getAsJsonObject();
-            Check.onAnotherThread(() -> OUTPUT.println(given.has("rows") ? runFenced(given) : runLock(given))).get();
+            Check.onAnotherThread(() -> OUTPUT.println(run(given))).get();
         }
+    }
+
+    JsonElement once(OnceKeys keys, Connection connection, String key, Options options,
+            TransactionWork<JsonElement, Exception> work) throws Exception {
+        return keys.transactionOnce(connection, key, JsonElement.class, options, work);
+    }
+
+    void commit(Body body) throws Exception {
+        inTransaction(connection -> {
+            body.run(connection);
+            connection.commit();
+        });
     }
 
     String fenced(List<FencedRow> rows, Options options, FencedWork<String, Exception> work) throws Exception {
@@ -88,6 +102,19 @@ class DatabaseCaller {
         }
     }
 
+    private JsonObject run(JsonObject given) throws Exception {
+        if (given.has("createOnceTable")) {
+            new OnceKeys().createOnceTable(pool);
+            return ending("created");
+        } else if (given.has("calls") || given.has("outer")) {
+            OnceCaller once = new OnceCaller(this);
+            JsonObject all = ending("ended");
+            all.add("endings", given.has("calls") ? once.runTransaction(given) : once.runNesting(given));
+            return all;
+        }
+        return given.has("rows") ? runFenced(given) : runLock(given);
+    }
+
     private JsonObject runFenced(JsonObject given) {
         List<FencedRow> rows = new ArrayList<>();
         given.getAsJsonArray("rows").forEach(row -> rows.add(rowOf(row.getAsJsonObject())));
@@ -111,7 +138,7 @@ class DatabaseCaller {
         }
     }
 
-    private void take(JsonObject step, Connection connection) throws Exception {
+    void take(JsonObject step, Connection connection) throws Exception {
         if (step.has("sql")) {
             send(connection, step.get("sql").getAsString());
         } else if (step.has("swallow")) {
@@ -166,18 +193,21 @@ class DatabaseCaller {
         return given.has("missing_ok") ? row.missingOk() : row;
     }
 
-    private static JsonObject ending(String code) {
+    static JsonObject ending(String code) {
         JsonObject ending = new JsonObject();
         ending.addProperty("code", code);
         return ending;
     }
 
-    private static JsonObject ending(Exception error) {
+    static JsonObject ending(Exception error) {
         String foreign = error == OWN_ERROR ? "thrown" : isFromDatabase(error) ? "database" : "unexpected";
         JsonObject ending = ending(error instanceof FencepostException ours ? ours.code() : foreign);
         ending.addProperty("type", error.getClass().getSimpleName());
         ending.addProperty("message", error.getMessage());
         ending.addProperty("lock", error instanceof BusyException busy ? busy.lock() : null);
+        if (error instanceof FencepostException ours) {
+            ours.httpStatus().ifPresent(status -> ending.addProperty("httpStatus", status));
+        }
         return ending;
     }
 

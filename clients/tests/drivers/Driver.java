@@ -28,11 +28,11 @@ import java.security.GeneralSecurityException;
 import java.security.KeyStore;
 import java.security.cert.CertificateFactory;
 import java.time.Duration;
-import java.time.Instant;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
@@ -143,6 +143,12 @@ final class Driver extends Thread {
             case "onceInOnce":
                 return locks.once(
                         "outer", String.class, options, outer -> locks.once(name, String.class, options, Lease::name));
+            case "unstoppable":
+                return locks.once(name, String.class, options, lease -> {
+                    report("held", Map.of());
+                    Check.eventually(() -> !steps.isEmpty());
+                    return text(steps.remove(), "result");
+                });
             case "unconvertible":
                 if (name.equals("future")) {
                     return locks.once(name, Future.class, options, this::onAnotherThread).toString();
@@ -151,7 +157,7 @@ final class Driver extends Thread {
                     return locks.once(name, Receipt.class, options, lease -> new Receipt("original")).text();
                 }
                 Map<String, Object> value = new HashMap<>();
-                Map<String, Object> kinds = Map.of("cycle", value, "number", Double.NaN, "class", Instant.EPOCH);
+                Map<String, Object> kinds = Map.of("cycle", value, "number", Double.NaN, "class", Optional.empty());
                 Object result = locks.once(name, Object.class, options, lease -> {
                     value.put("field", kinds.get(followSteps(lease)));
                     return value;

@@ -1,13 +1,18 @@
+import fencepost.BusyException;
 import fencepost.Fencepost;
 import fencepost.FencepostLock;
 import fencepost.InvalidRequestException;
 import fencepost.Lease;
+import fencepost.LeaseLostException;
 import fencepost.Options;
 import fencepost.Several;
-import java.io.IOException;
+import fencepost.Work;
 import java.lang.reflect.Method;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CyclicBarrier;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.support.GenericApplicationContext;
@@ -25,7 +30,7 @@ import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Which locks the client refuses inside a transaction of Spring. {@link SpringChecks} loads this bean. */
+/** Which locks the client refuses or keeps inside a transaction of Spring. {@link SpringChecks} loads this bean. */
 final class OpenTransactionChecks {
     private static final Options TRY = Options.tryOnce();
 
@@ -33,6 +38,7 @@ final class OpenTransactionChecks {
     @Autowired PlatformTransactionManager manager;
     @Autowired TransactionTemplate transactions;
     @Autowired JdbcTemplate db;
+    @Autowired Accounts accounts;
 
     @Transactional
     @ContextConfiguration(initializers = SameManager.class)
@@ -56,41 +62,78 @@ final class OpenTransactionChecks {
             isRefused(() -> locks.withLock("a", TRY, lease -> write()));
             isRefused(() -> locks.once("key", Integer.class, TRY, lease -> write()));
         }
-        isRefused(() -> writeUnder(locks.lock("a", TRY)));
-        isRefused(() -> writeUnder(locks.lock("a", TRY.checkManually())));
-        isRefused(() -> writeUnder(locks.several(List.of("a", "b"), TRY)));
-        isRefused(() -> writeUnder(locks.several(List.of("a", "b"), TRY.shared())));
-        isRefused(() -> writeUnder(enter(TRY)));
-        isRefused(() -> Callbacks.beforeCommit(locks.lock("a", TRY)::close));
-        isRefused(() -> Callbacks.beforeCommit(() -> inTransaction(() -> writeUnder(enter(TRY)))));
+        isRefused(() -> locks.withLock("pool", TRY.permits(1, 1), lease -> write()));
+        isRefused(() -> locks.withLock("pool", TRY.permits(4, 4), lease -> write()));
         Check.equal(writes(), 0);
         Check.equal(Check.cli("--json ls").strip(), "[]");
     }
 
-    void caughtRefusals() throws Exception {
-        isRefused(() -> {
-            try {
-                writeUnder(enter(TRY));
-            } catch (RuntimeException ignored) {
-                // The method goes on, so Spring commits.
+    void earlyReleases() throws Exception {
+        List<Callable<AutoCloseable>> forms = List.of(
+                () -> locks.lock("a", TRY),
+                () -> locks.lock("a", TRY.checkManually()),
+                () -> locks.several(List.of("a", "b"), TRY),
+                () -> locks.several(List.of("a", "b"), TRY.shared()),
+                () -> enter(TRY));
+        for (Callable<AutoCloseable> form : forms) {
+            inTransaction(() -> {
+                writeUnder(form.call());
+                writeUnder(form.call());
+                Callbacks.beforeCommit(() -> Check.that(isHeld("a"), "the lock has ended before the commit"));
+            });
+            Check.that(!isHeld("a") && !isHeld("b"), "a lock has stayed behind");
+        }
+        inTransaction(() -> Callbacks.beforeCommit(() -> {
+            inTransaction(() -> writeUnder(enter(TRY)));
+            Check.that(isHeld("a"), "the lock of a callback has ended before the commit");
+        }));
+        Check.fails(ArithmeticException.class, () -> inTransaction(() -> {
+            writeUnder(enter(TRY));
+            throw new ArithmeticException("the work's own error");
+        }));
+        Check.equal(writes(), 2 * forms.size() + 1);
+        Check.equal(Check.cli("--json ls").strip(), "[]");
+
+        Shop.together(4, user -> {
+            for (int turn = 0; turn < 5; turn++) {
+                inTransaction(() -> {
+                    try (Lease lease = locks.lock("accounts/1", Options.waitForever())) {
+                        accounts.debit(1, 1);
+                    }
+                    Thread.sleep(20);
+                });
             }
         });
-        isRefused(() -> Check.fails(IOException.class, () -> {
-            try (Lease lease = locks.lock("a", TRY)) {
-                write();
-                throw new IOException("@Transactional commits after a checked exception");
-            }
-        }));
+        Check.equal(db.queryForObject("SELECT balance FROM accounts WHERE id = 1", Integer.class), 80);
+    }
 
-        Check.fails(ArithmeticException.class, () -> inTransaction(() -> {
-            AutoCloseable lock = enter(TRY);
-            try {
-                throw new ArithmeticException("the work's own error");
-            } finally {
-                lock.close();
-            }
+    void keptLocks() throws Exception {
+        // A loss after the block stops the commit, but interrupts nothing.
+        Check.fails(LeaseLostException.class, () -> inTransaction(() -> {
+            writeUnder(locks.lock("a", TRY.ttl(Duration.ofSeconds(2))));
+            Check.cli("break a");
+            Thread.sleep(2000);
         }));
         Check.equal(writes(), 0);
+
+        inTransaction(() -> {
+            writeUnder(locks.lock("a", TRY.shared()));
+            Check.fails(InvalidRequestException.class, () -> locks.lock("a", Options.waitForever()));
+        });
+
+        // Only the wait in descending order gives up.
+        CyclicBarrier bothKeepOne = new CyclicBarrier(2);
+        Shop.together(2, user -> inTransaction(() -> {
+            locks.lock("pair/" + user, TRY).close();
+            bothKeepOne.await();
+            Check.Step takeOther = () -> locks.lock("pair/" + (3 - user), Options.waitForever()).close();
+            if (user == 1) {
+                takeOther.run();
+            } else {
+                Check.that(Check.fails(BusyException.class, takeOther).getMessage().contains("deadlock"), "no advice");
+            }
+        }));
+        Check.equal(Check.cli("--json ls").strip(), "[]");
     }
 
     void newTransactions() throws Exception {
@@ -128,6 +171,13 @@ final class OpenTransactionChecks {
             Check.onAnotherThread(() -> inTransaction(handedOver::close)).get();
         });
 
+        inTransaction(() -> {
+            Options oneOfFour = TRY.permits(1, 4);
+            locks.withLock("provider", oneOfFour, lease -> 0);
+            locks.lock("provider", oneOfFour).close();
+            Check.that(!isHeld("provider"), "the permit is kept");
+        });
+
         inCallbacksAfterTheCommit();
         inManagedTest(() -> useEachCall(TRY));
         inManagedTest(() -> {
@@ -141,23 +191,22 @@ final class OpenTransactionChecks {
         TransactionTemplate fresh = new TransactionTemplate();
         fresh.setTransactionManager(manager);
         fresh.setPropagationBehavior(Propagation.REQUIRES_NEW.value());
-        Check.Step withLock = () -> locks.withLock("a", TRY, lease -> write());
-        Check.Step lease = () -> writeUnder(locks.lock("a", TRY));
-        Check.Step once = () -> locks.once("key", Integer.class, TRY, key -> write());
+        Work<Integer, RuntimeException> never = lease -> {
+            throw new AssertionError("the refusal must come before the work");
+        };
+        Check.Step withLock = () -> locks.withLock("a", TRY, never);
+        Check.Step once = () -> locks.once("key", Integer.class, TRY, never);
 
-        for (Check.Step work : List.of(withLock, lease, once)) {
+        for (Check.Step work : List.of(withLock, once)) {
             failsWithAdvice(() -> fresh.executeWithoutResult(transaction -> Callbacks.unchecked(work)));
-        }
-        for (Check.Step work : List.of(withLock, lease)) {
             TransactionStatus byHand = manager.getTransaction(fresh);
-            failsWithAdvice(() -> {
-                work.run();
-                manager.commit(byHand);
-            });
-            if (!byHand.isCompleted()) {
-                manager.rollback(byHand);
-            }
+            failsWithAdvice(work);
+            manager.rollback(byHand);
         }
+        fresh.executeWithoutResult(transaction -> Callbacks.unchecked(() -> {
+            locks.lock("a", TRY).close();
+            Check.that(isHeld("a"), "the lock has ended before the commit");
+        }));
         locks.withLock("a", TRY, around -> fresh.execute(transaction -> 0));
     }
 
@@ -201,6 +250,7 @@ final class OpenTransactionChecks {
         locks.lock("a", options).close();
         locks.several(List.of("a", "b"), options).close();
         enter(options).close();
+        Check.that(!isHeld("a"), "the lock is kept");
     }
 
     private void isRefused(Check.Step work) {
@@ -222,6 +272,10 @@ final class OpenTransactionChecks {
         try (lock) {
             write();
         }
+    }
+
+    private boolean isHeld(String name) throws InterruptedException {
+        return !locks.holders(name).isEmpty();
     }
 
     private int write() {

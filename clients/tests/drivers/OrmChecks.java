@@ -37,15 +37,16 @@ import org.springframework.transaction.support.TransactionSynchronizationManager
 import org.springframework.web.context.request.ServletWebRequest;
 
 /** How fenced shares connections and caches with Spring's transaction managers and with ORMs. */
-final class OrmChecks {
+class OrmChecks {
     /** As in Spring Boot. */
     private static final int POOL_SIZE = 10;
 
-    private final Fencepost locks;
-    private HikariDataSource pool = Shop.pool(Shop.URL, POOL_SIZE);
+    final Fencepost locks;
+    HikariDataSource pool = Shop.pool(Shop.URL, POOL_SIZE);
+    PlatformTransactionManager manager;
+    EntityManager entities;
+
     private EntityManagerFactory factory;
-    private PlatformTransactionManager manager;
-    private EntityManager entities;
 
     @Entity(name = "parcels")
     static class Parcel {
@@ -53,7 +54,7 @@ final class OrmChecks {
         @ManyToOne Order content;
     }
 
-    private OrmChecks(Fencepost locks) {
+    OrmChecks(Fencepost locks) {
         this.locks = locks;
         Shop.createOrders("orders/{id}");
     }
@@ -238,25 +239,26 @@ final class OrmChecks {
         }
     }
 
-    private TransactionTemplate transactions() {
+    TransactionTemplate transactions() {
         TransactionTemplate transactions = new TransactionTemplate();
         transactions.setTransactionManager(manager);
         return transactions;
     }
 
     /** For later versions of Hibernate, Spring chooses this mode itself, as DELAYED_ACQUISITION_AND_HOLD. */
-    private void useHibernate() {
+    void useHibernate() {
         useJpa(new HibernateJpaVendorAdapter(), Map.of("hibernate.connection.release_mode", "on_close",
                 "hibernate.dialect", "org.hibernate.dialect.PostgreSQLDialect"));
     }
 
-    private void useJpa(JpaVendorAdapter provider, Map<String, String> properties) {
+    void useJpa(JpaVendorAdapter provider, Map<String, String> properties) {
         LocalContainerEntityManagerFactoryBean bean = new LocalContainerEntityManagerFactoryBean();
         bean.setDataSource(pool);
         bean.setJpaVendorAdapter(provider);
         bean.setPackagesToScan("none"); // or Spring would ask for a persistence.xml
         bean.setPersistenceUnitPostProcessors(unit -> {
-            List.of(Order.class, Parcel.class).forEach(type -> unit.addManagedClassName(type.getName()));
+            List.of(Order.class, Parcel.class, Jpa.Account.class)
+                    .forEach(type -> unit.addManagedClassName(type.getName()));
         });
         bean.setJpaPropertyMap(properties);
         bean.afterPropertiesSet();

@@ -3,21 +3,37 @@ import fencepost.Fencepost;
 import fencepost.FencepostException;
 import fencepost.InvalidRequestException;
 import fencepost.Options;
+import fencepost.ResultType;
 import java.math.BigDecimal;
 import java.math.BigInteger;
+import java.nio.charset.StandardCharsets;
 import java.sql.Timestamp;
+import java.time.DayOfWeek;
 import java.time.Instant;
+import java.time.LocalDate;
 import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.Date;
+import java.util.EnumSet;
+import java.util.HashSet;
+import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Flow;
+import java.util.concurrent.SubmissionPublisher;
 import java.util.stream.Stream;
 
-/** Checks that {@code once} returns what its work returned, or else stores nothing. */
+/** Checks that {@code once} returns what its work returned or refuses the call, and that payloads are stable. */
 final class ResultChecks {
     private static final Options NOW = Options.tryOnce();
+
+    private final Fencepost locks;
 
     record Invoice(BigDecimal rate, BigInteger id, Date at, Outcome outcome) {}
 
@@ -25,11 +41,34 @@ final class ResultChecks {
 
     static final class Declined extends Outcome {}
 
-    private ResultChecks() {}
+    record Ticket(int seat, Instant sold, LocalDate day) {}
+
+    record Paid(String receipt) implements Payment {}
+
+    record Refused(String receipt) implements Failure {}
+
+    enum Pending implements Payment { REVIEW }
+
+    record Ok<V>(V value) implements Result<V> {}
+
+    interface Open {}
+
+    record Parcel(List<Open> contents) {}
+
+    record Booking(Collection<?> seats) {}
+
+    record Slot(DayOfWeek day) {}
+
+    private ResultChecks(Fencepost locks) {
+        this.locks = locks;
+    }
+
+    public static void main(String[] args) throws ReflectiveOperationException {
+        Check.runMethod(ResultChecks::new, args);
+    }
 
     @SuppressWarnings("serial")
-    public static void main(String[] args) throws InterruptedException {
-        Fencepost locks = Fencepost.open("memory:results");
+    void plainResults() throws InterruptedException {
         BigDecimal rate = new BigDecimal("1.234567890123456789");
         BigInteger id = new BigInteger("123456789012345678901");
         Map<String, Object> numbers =
@@ -37,27 +76,131 @@ final class ResultChecks {
         expectSame(locks, Invoice.class, new Invoice(rate, id, new Date(1_700_000_000_123L), null));
         expectSame(locks, Map.class, numbers);
         expectSame(locks, Map.class, Collections.singletonMap("coupon", null));
+        expectSame(locks, int.class, 7);
+        expectSame(locks, Void.class, null);
         expectSame(Fencepost.builder("memory:results").gson(new Gson()).open(), Map.class, numbers);
 
-        expectNotKept(locks, Outcome.class, new Declined());
-        expectNotKept(locks, Invoice.class, new Invoice(rate, id, null, new Declined()));
-        expectNotKept(locks, Timestamp.class, Timestamp.from(Instant.ofEpochSecond(1, 1000)));
-        expectNotKept(locks, Map.class, Map.of("items", List.of(new ArrayList<>(List.of(1)) {})));
-        expectNotKept(locks, String.class, "\ud800");
-        Check.fails(InvalidRequestException.class, () -> locks.once("a", Stream.class, NOW, lease -> Stream.of(1)));
+        expectNotKept(Outcome.class, new Declined());
+        expectNotKept(Invoice.class, new Invoice(rate, id, null, new Declined()));
+        expectNotKept(Timestamp.class, Timestamp.from(Instant.ofEpochSecond(1, 1000)));
+        expectNotKept(Map.class, Map.of("items", List.of(new ArrayList<>(List.of(1)) {})));
+        expectNotKept(String.class, "\ud800");
         Check.fails(InvalidRequestException.class, () -> locks.once("a", int.class, NOW.payload(Double.NaN), any -> 1));
+
+        locks.once("text", String.class, NOW, lease -> "no invoice");
+        Check.Step asInvoice = () -> locks.once("text", Invoice.class, NOW, lease -> null);
+        Check.equal(Check.fails(FencepostException.class, asInvoice).httpStatus().orElse(0), 410);
     }
 
-    private static <T> void expectSame(Fencepost locks, Class<T> type, T value) throws InterruptedException {
+    void typedResults() throws InterruptedException {
+        List<Payment> payments = List.of(new Paid("7"), new Refused("7"), Pending.REVIEW);
+        for (Payment payment : payments) {
+            expectSame(locks, Payment.class, payment);
+        }
+        Ticket ticket = new Ticket(7, Instant.ofEpochSecond(1, 1), LocalDate.EPOCH);
+        expectSame(locks, new ResultType<List<Ticket>>() {}, List.of(ticket));
+        expectSame(locks, new ResultType<Map<String, List<Payment>>>() {}, Map.of("all", payments));
+        expectSame(locks, new ResultType<Result<Ticket>>() {}, new Ok<>(ticket));
+    }
+
+    void refusedTypes() {
+        for (Class<?> type : List.of(List.class, Result.class, Open.class, Parcel.class, Thread.class, Stream.class,
+                CompletableFuture.class, Flow.Publisher.class)) {
+            expectRefused(locks, type);
+        }
+        Check.fails(InvalidRequestException.class, this::askForTypeVariable);
+    }
+
+    void workThatHasNotRun() throws Exception {
+        Check.fails(InvalidRequestException.class, () -> locks.withLock("a", NOW, any -> new SubmissionPublisher<>()));
+        Check.fails(InvalidRequestException.class,
+                () -> locks.once("a", Object.class, NOW, lease -> new SubmissionPublisher<>()));
+        Check.equal(locks.withLock("a", NOW, lease -> locks.once("a", String.class, NOW, key -> "ran")), "ran");
+
+        CompletableFuture<String> failing = new CompletableFuture<>();
+        locks.once("b", Object.class, NOW, lease -> failing);
+        Check.equal(codeOf("b", NOW), "busy");
+        failing.completeExceptionally(new IllegalStateException());
+        CompletableFuture<String> succeeding = new CompletableFuture<>();
+        Check.that(locks.once("b", Object.class, Options.waitForever(), lease -> succeeding) == succeeding, "not run");
+        succeeding.complete("paid");
+        Check.equal(codeOf("b", Options.waitForever()), "not-kept");
+    }
+
+    /** The order of these sets differs between JVMs, so only a sorted list can show that they are stable. */
+    void stablePayloads() throws InterruptedException {
+        List<String> seats = List.of("abcdefghijklmnop".split(""));
+        List<DayOfWeek> days = List.of(DayOfWeek.values());
+        expectMatch(new Booking(Set.copyOf(seats)), new Booking(seats));
+        expectMatch(Collections.unmodifiableSet(Set.copyOf(seats)), seats);
+        expectMatch(Map.of("days", new HashSet<>(days)), Map.of("days", days));
+        List<Slot> slots = days.stream().sorted((a, b) -> a.name().compareTo(b.name())).map(Slot::new).toList();
+        expectMatch(new HashSet<>(slots), slots);
+
+        String text = "é".repeat(50_000);
+        expectMatch(text, text.getBytes(StandardCharsets.UTF_8));
+        expectMatch(text.getBytes(StandardCharsets.UTF_8), text);
+        expectMatch("12 EUR", "12 EUR".getBytes(StandardCharsets.UTF_8));
+        expectMatch("12 EUR".getBytes(StandardCharsets.UTF_8), "12 EUR");
+        byte[] image = new byte[1 << 20];
+        Arrays.fill(image, (byte) -1);
+        String key = expectMatch(image, image.clone());
+        image[7] = 0;
+        Check.equal(codeOf(key, NOW.payload(image)), "other-payload");
+    }
+
+    /** 0.2.0 sent what a plain Gson writes. */
+    void payloadsOfOlderHosts() throws InterruptedException {
+        List<String> seats = List.of("b9", "a10", "zz", "B", "c3", "q", "aa");
+        Set<DayOfWeek> days = EnumSet.allOf(DayOfWeek.class);
+        for (Object payload : List.of(new HashSet<>(seats), new Booking(new LinkedHashSet<>(seats)), days,
+                Collections.unmodifiableSet(days), new TreeSet<>(seats).descendingSet(),
+                Collections.unmodifiableSet(new HashSet<>(seats)), Set.of("one"), new HashSet<>(List.of(2, 10, 33)),
+                new HashSet<>(seats.stream().map(Paid::new).toList()), new byte[] {'a', 'b'}, new byte[] {-1},
+                Map.of("file", new byte[] {'a'}), new byte[100_000])) {
+            Object old = new Gson().toJsonTree(payload);
+            expectMatch(old, payload);
+            expectMatch(payload, old);
+        }
+    }
+
+    static <T> void expectSame(Fencepost locks, Class<T> type, T value) throws InterruptedException {
         String key = UUID.randomUUID().toString();
-        Check.equal(locks.once(key, type, NOW, lease -> value), value);
+        Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
         Check.equal(locks.once(key, type, NOW, lease -> null), value);
     }
 
-    private static <T> void expectNotKept(Fencepost locks, Class<T> type, T value) throws InterruptedException {
+    static <T> void expectSame(Fencepost locks, ResultType<T> type, T value) throws InterruptedException {
         String key = UUID.randomUUID().toString();
         Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
-        Check.equal(Check.fails(FencepostException.class, () -> locks.once(key, type, NOW, lease -> null)).code(),
-                "not-kept");
+        Check.equal(locks.once(key, type, NOW, lease -> null), value);
+    }
+
+    static void expectRefused(Fencepost locks, Class<?> type) {
+        Check.fails(InvalidRequestException.class, () -> locks.once("refused", type, NOW, lease -> {
+            throw new AssertionError("the work has run for " + type);
+        }));
+    }
+
+    private <T> void askForTypeVariable() throws InterruptedException {
+        locks.once("refused", new ResultType<List<T>>() {}, NOW, lease -> null);
+    }
+
+    private <T> void expectNotKept(Class<T> type, T value) throws InterruptedException {
+        String key = UUID.randomUUID().toString();
+        Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
+        Check.equal(codeOf(key, NOW), "not-kept");
+    }
+
+    /** Returns the key. */
+    private String expectMatch(Object first, Object retry) throws InterruptedException {
+        String key = UUID.randomUUID().toString();
+        locks.once(key, String.class, NOW.payload(first), lease -> "first");
+        Check.equal(locks.once(key, String.class, NOW.payload(retry), lease -> "retry"), "first");
+        return key;
+    }
+
+    private String codeOf(String key, Options options) {
+        return Check.fails(FencepostException.class, () -> locks.once(key, Object.class, options, any -> 0)).code();
     }
 }

@@ -1,8 +1,11 @@
+import com.google.gson.JsonElement;
 import fencepost.FencedRow;
 import fencepost.FencedWork;
+import fencepost.OnceKeys;
 import fencepost.Options;
 import fencepost.SpringTransactions;
 import fencepost.TransactionLock;
+import fencepost.TransactionWork;
 import java.sql.Connection;
 import java.util.List;
 import javax.persistence.EntityManager;
@@ -62,6 +65,19 @@ final class SpringCaller extends DatabaseCaller {
     @Override
     void lock(Connection connection, TransactionLock lock, Options options) {
         lock.take(pool, options);
+    }
+
+    @Override
+    JsonElement once(OnceKeys keys, Connection connection, String key, Options options,
+            TransactionWork<JsonElement, Exception> work) throws Exception {
+        return keys.transactionOnce(pool, key, JsonElement.class, options, work);
+    }
+
+    @Override
+    void commit(Body body) throws Exception {
+        TransactionStatus status = manager.getTransaction(null);
+        body.run(DataSourceUtils.getConnection(pool));
+        manager.commit(status);
     }
 
     @Override

@@ -48,6 +48,7 @@ final class SpringChecks {
         try (AnnotationConfigApplicationContext context = checks.context) {
             context.register(Database.class, InsideTransfers.class, Provider.class, Orders.class);
             context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Payments.class);
+            context.register(KeyConfiguration.class);
             for (String name : List.of(args).subList(1, args.length)) {
                 context.register(Class.forName(name));
             }
@@ -122,8 +123,12 @@ final class SpringChecks {
         context.getBean(OpenTransactionChecks.class).refusals();
     }
 
-    void caughtRefusals() throws Exception {
-        context.getBean(OpenTransactionChecks.class).caughtRefusals();
+    void earlyReleases() throws Exception {
+        context.getBean(OpenTransactionChecks.class).earlyReleases();
+    }
+
+    void keptLocks() throws Exception {
+        context.getBean(OpenTransactionChecks.class).keptLocks();
     }
 
     void newTransactions() throws Exception {
@@ -144,8 +149,10 @@ final class SpringChecks {
     }
 
     void payments() throws Exception {
+        Provider.duringCharge = () -> Check.that(false, "the charge before the crash is repeated");
         Check.equal(pay("ann", "1", "book"), "200 book for ann");
         Check.equal(pay("ann", "1", "book"), "200 book for ann");
+        Provider.duringCharge = () -> {};
         Check.equal(pay("bob", "1", "book"), "200 book for bob");
         Check.equal(pay("ann", "2/3", "pen"), "200 pen for ann");
         Check.equal(pay("ann/2", "3", "pen"), "200 pen for ann/2");

@@ -18,7 +18,7 @@ import type pg from "pg";
 import { connect, inTransaction, type LibraryName, poolOf } from "./libraries.js";
 import type { Form, Nesting, OnceCall, OnceTransaction } from "./once-cases.js";
 import type { Target } from "./protocol.js";
-import { eventually } from "./servers.js";
+import { eventually, pause } from "./servers.js";
 
 export interface Step {
   sql?: string;
@@ -206,6 +206,13 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
   });
   const lines = createInterface(child.stdout)[Symbol.asyncIterator]();
 
+  /** A JVM that goes on running would learn that its lease was broken, and interrupt the work. */
+  const stall = async (meanwhile: () => unknown) => {
+    await pause(child);
+    await meanwhile();
+    child.kill("SIGCONT");
+    child.stdin.write("\n");
+  };
   const call = async (request: object, stage?: Stage): Promise<Ending & { endings: Ending[] }> => {
     child.stdin.write(`${JSON.stringify(request)}\n`);
     for (;;) {
@@ -213,6 +220,7 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
       const event = JSON.parse(value ?? (await ended.then(() => assert.fail(log))));
       if (event.code) return event;
       if (event.isLost) stage?.onLoss();
+      else if (event.stall) void stall(() => stage?.take(event));
       else void stage?.take(event).then(() => child.stdin.write("\n"));
     }
   };

@@ -28,6 +28,13 @@ const WITH_JDBC = {
   "HeldLeaseChecks overlaps": "calls that overlap under one lease lose no update",
   "HeldLeaseChecks refusals": "fenced refuses a nested call, and a lease that cannot protect the rows",
   "HeldLeaseChecks lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
+  "TransactionOnceChecks crowd": "transactionOnce places each order once for a crowd that also rolls back",
+  "TransactionOnceChecks cuts": "transactionOnce places an order once, wherever its connection is cut",
+  "TransactionOnceChecks waits": "transactionOnce waits longer than the driver's timeout, but not after an interrupt",
+  "TransactionOnceChecks sharedConnection": "calls of transactionOnce that overlap on one connection take turns",
+  "TransactionOnceChecks mistakes": "transactionOnce refuses wrong input, futures, and work that commits",
+  "TransactionOnceChecks values": "transactionOnce keeps types, sets and bytes in each mode of the driver",
+  "TransactionOnceChecks oldKeys": "the old keys of transactionOnce go away by themselves",
 };
 
 const WITH_SPRING = {
@@ -42,6 +49,12 @@ const WITH_SPRING = {
   "OrmChecks wireWithHibernate": "fenced needs three requests with Hibernate too, and survives a cut at each",
   "OrmChecks sharedCache": "no second-level cache answers the work of fenced",
   "OrmChecks managerWithSettings": "the work of fenced keeps what the transaction manager has set for it",
+  "SpringOnceChecks callbacks": "failed work of transactionOnce publishes no event, and lets its caller commit",
+  "SpringOnceChecks wrongTransactions": "transactionOnce refuses a transaction that nobody will commit",
+  "SpringOnceChecks hibernate": "failed work of transactionOnce leaves none of Hibernate's writes",
+  "SpringOnceChecks eclipseLink": "failed work of transactionOnce leaves none of EclipseLink's writes",
+  "SpringOnceChecks insideFenced": "transactionOnce commits and rolls back with fenced",
+  "SpringOnceChecks fencedOnAnotherPool": "fenced runs inside the transaction of another DataSource",
 };
 
 describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {

@@ -7,7 +7,7 @@ import { fenceTable } from "fencepost";
 import pg from "pg";
 import { Driver } from "./driver.js";
 import { atFirst, relay } from "./relay.js";
-import { ask, eventually, pause, run, Servers, TOKEN } from "./servers.js";
+import { eventually, pause, run, Servers, TOKEN } from "./servers.js";
 
 const FLAGS = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 const SPRING = ["-cp", "classes:lib/*:spring/*", "SpringChecks"];
@@ -151,11 +151,12 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   }
 
   const transactionChecks = {
-    refusals: "a lock or once that would end before Spring's commit is refused, and its writes are rolled back",
-    caughtRefusals: "an early release stops Spring's commit whatever the method catches, and hides no other error",
+    refusals: "withLock or once that would end before Spring's commit is refused before its work",
+    earlyReleases: "a lease that is closed before Spring's commit stays held until then, so no update is lost",
+    keptLocks: "a lock that is kept until Spring's commit reports its loss, and ends a deadlock",
     newTransactions: "a new transaction after Spring's commit refuses locks like any other",
     newTransactionsInTest: "a new transaction inside that of Spring's test refuses locks like any other",
-    rightUses: "locks are allowed in Spring's tests, read-only transactions and callbacks, and with inTransaction",
+    rightUses: "permits are allowed, and so are locks in Spring's tests, read-only transactions and callbacks",
   };
   for (const [check, promise] of Object.entries(transactionChecks)) {
     it(`java: ${promise}`, async (test) => {
@@ -164,9 +165,8 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   }
 
   it("java: the manual's payment charges once for each customer and key, also after a crash", async (test) => {
-    const { servers, store, spring } = await setUpSpring(test);
+    const { spring } = await setUpSpring(test);
     await assert.rejects(spring(["crashAfterPayment"]), { code: 9 });
-    await ask(await servers.service(store), "/break", "once/payment/ann/1", {}); // in place of up to 30 s
     await spring(["payments"]);
   });
 
@@ -216,8 +216,27 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert.match(stderr, /a call waits for scheduled, which the same thread holds/);
   });
 
-  it("java: once returns what its work returned, or else stores no result", async (test) => {
-    await (await setUp(test)).java(["ResultChecks"]);
+  const onceChecks = {
+    "ResultChecks plainResults": "once returns what its work returned, or else stores no result",
+    "ResultChecks typedResults": "a retry of once gets the same generic or sealed type",
+    "ResultChecks refusedTypes": "once refuses a type that a retry could not get, before the work",
+    "ResultChecks workThatHasNotRun": "work that has not run yet is neither stored as done nor released as finished",
+    "ResultChecks stablePayloads": "sets and bytes are stable payloads of once",
+    "ResultChecks payloadsOfOlderHosts": "a payload of once that matched on 0.2.0 still does, in both directions",
+    "LateWorkChecks stalls": "once keeps the result of work that has stalled, unless another came first",
+    "LateWorkChecks earlyReturns": "once runs work again that has returned after a stop",
+    "LateWorkChecks tenants": "no stage and no callback runs with the tenant of another caller",
+    "-cp classes:lib/*:jackson/* JacksonChecks": "once converts its results with the program's Jackson",
+  };
+  for (const [check, promise] of Object.entries(onceChecks)) {
+    it(`java: ${promise}`, async (test) => {
+      await (await setUp(test)).java(check.split(" "));
+    });
+  }
+
+  it("java: a second schedule or lead of one name on one client gets a warning", async (test) => {
+    const { stderr } = await (await setUp(test)).java(["LateWorkChecks", "secondJobs"]);
+    assert.deepEqual(stderr.match(/(?<=already has a job named )[\w-]+/g), ["twice-scheduled", "twice-led"]);
   });
 
   it("java: with checkManually, only check reports a loss, and each release logs it", async (test) => {
@@ -311,7 +330,7 @@ async function setUpSpring(test: TestContext, program = "java") {
     CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON accounts INITIALLY DEFERRED
       FOR EACH ROW EXECUTE FUNCTION stall();
     CREATE TABLE charges (key text PRIMARY KEY, receipt text);
-    CREATE TABLE payments (key text PRIMARY KEY, receipt text);
+    CREATE TABLE payments (account text, receipt text);
     CREATE TABLE cleaned (running int)`);
   const spring = (args: string[], variables = {}) => java([...SPRING, ...args], { DATABASE_URL: url, ...variables });
   return { servers, store, url, query, java, spring };

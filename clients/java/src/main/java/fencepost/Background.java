@@ -108,7 +108,9 @@ final class Background {
     }
 
     private static Thread newThread(Runnable task) {
-        Thread thread = new Thread(task, "fencepost");
+        // It serves all callers, so it must not inherit the tenant or the class loader of the one that came first.
+        Thread thread = new Thread(null, task, "fencepost", 0, false);
+        thread.setContextClassLoader(Background.class.getClassLoader());
         thread.setDaemon(true);
         return thread;
     }

@@ -135,7 +135,7 @@ final class Endpoint {
      * Sends a request even if the thread is interrupted, as a cancelled task is, and keeps the interrupt. Repeats the
      * request for up to {@code limitMs} while all services are unavailable.
      */
-    void sendDespiteInterrupts(long limitMs, Consumer<UnavailableException> beforePause, Attempt attempt) {
+    Reply sendDespiteInterrupts(long limitMs, Consumer<UnavailableException> beforePause, Attempt attempt) {
         Stopwatch began = new Stopwatch();
         boolean interrupted = Thread.interrupted();
         try {
@@ -143,8 +143,7 @@ final class Endpoint {
             for (long pauseMs = 0; ; ) {
                 try {
                     TimeUnit.MILLISECONDS.sleep(pauseMs);
-                    failOver(attempt);
-                    return;
+                    return failOver(attempt);
                 } catch (InterruptedException meanwhile) {
                     interrupted = true;
                     pauseMs = 0;

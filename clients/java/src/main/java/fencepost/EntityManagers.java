@@ -8,7 +8,7 @@ import java.util.stream.Stream;
 
 /** Adjusts the EntityManagers that Spring has bound to this thread. It calls JPA and Hibernate by reflection. */
 final class EntityManagers {
-    private static final String HOLDER = "orm.jpa.EntityManagerHolder";
+    static final String HOLDER = "orm.jpa.EntityManagerHolder";
 
     private EntityManagers() {}
 
@@ -40,7 +40,7 @@ final class EntityManagers {
      * another would wait for each other. A session keeps its entities, and gets a new connection when it needs one.
      */
     static void releaseConnections(Spring spring) {
-        for (Object resource : ((Map<?, ?>) spring.call(Spring.THREAD, null, "getResourceMap")).values()) {
+        for (Object resource : spring.resources()) {
             try {
                 if (isHolder(resource)) {
                     release(get(spring.call(HOLDER, resource, "getEntityManager"), "getDelegate"));
@@ -85,7 +85,7 @@ final class EntityManagers {
     }
 
     /** It compares names, since a program without JPA lacks that class. */
-    private static boolean isHolder(Object resource) {
+    static boolean isHolder(Object resource) {
         return Stream.<Class<?>>iterate(resource.getClass(), type -> type != null, Class::getSuperclass)
                 .anyMatch(type -> type.getName().equals("org.springframework." + HOLDER));
     }
@@ -94,7 +94,7 @@ final class EntityManagers {
         return (Boolean) get(target, name);
     }
 
-    private static Object get(Object target, String name) throws ReflectiveOperationException {
+    static Object get(Object target, String name) throws ReflectiveOperationException {
         Method method = target.getClass().getMethod(name);
         method.trySetAccessible(); // Hibernate 7 declares a session's public methods in a class that is not public
         return method.invoke(target);

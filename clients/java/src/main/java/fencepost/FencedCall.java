@@ -4,8 +4,6 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Set;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
 import javax.sql.DataSource;
 
 /**
@@ -94,11 +92,7 @@ final class FencedCall {
             if (Thread.interrupted()) {
                 throw new InterruptedException();
             }
-            T result = guarded.run(work);
-            if (result instanceof Future<?> future ? !future.isDone() : result instanceof CompletionStage) {
-                throw new InvalidRequestException("the fenced work has returned a future, which would run outside the "
-                        + "transaction, so nothing was committed; do all the work on the calling thread");
-            }
+            T result = TransactionCheck.<T, E>runInOwnTransaction(() -> guarded.run(work));
 
             transaction.commit(() -> {
                 guarded.check();

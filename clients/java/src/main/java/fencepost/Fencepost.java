@@ -6,6 +6,7 @@ import com.google.gson.JsonPrimitive;
 import fencepost.Transport.Reply;
 import java.io.FileInputStream;
 import java.io.IOException;
+import java.lang.reflect.Type;
 import java.net.http.HttpClient;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Path;
@@ -43,6 +44,8 @@ public final class Fencepost implements AutoCloseable {
     private static final long TICK_DELAY_MS = 10_000;
     private static final long DEFAULT_RETRY_PAUSE_MS = 10_000;
 
+    final KeptLocks kept = new KeptLocks();
+
     private final ClientState state;
     /** Null for a client of shared services. */
     private final PrivateService ownService;
@@ -54,11 +57,11 @@ public final class Fencepost implements AutoCloseable {
     private final AtomicBoolean hasWarnedOfServiceDeath = new AtomicBoolean();
     private final AtomicBoolean isClosed = new AtomicBoolean();
 
-    private Fencepost(ClientState state, PrivateService ownService, String label, Gson gson) {
+    private Fencepost(ClientState state, PrivateService ownService, String label, JsonCodec ownCodec) {
         this.state = state;
         this.ownService = ownService;
         this.label = label;
-        this.ownCodec = gson == null ? null : new JsonCodec(gson);
+        this.ownCodec = ownCodec;
     }
 
     /**
@@ -99,7 +102,7 @@ public final class Fencepost implements AutoCloseable {
      * @throws BusyException if the wait timeout has expired, also behind a row that a paused holder keeps locked
      * @throws StaleException if a lock was lost before the commit; you can repeat the call
      * @throws CommitUnknownException if the commit got no reply; after any other exception, nothing is committed
-     * @throws InvalidRequestException if a transaction is already open, or a table is not strict
+     * @throws InvalidRequestException if a transaction is already open on this pool, or a table is not strict
      */
     public <T, E extends Exception> T fenced(DataSource pool, List<FencedRow> rows, Options options,
             FencedWork<T, E> work) throws E, SQLException, InterruptedException {
@@ -121,9 +124,11 @@ public final class Fencepost implements AutoCloseable {
      * @throws InterruptedException if the thread is interrupted; the client leaves the queue and releases a late grant
      */
     public Lease lock(String name, Options options) throws InterruptedException {
-        TransactionCheck transaction = TransactionCheck.begin(name, options);
-        Lease lease = lockOne(name, options);
-        lease.transaction = transaction;
+        Lease lease = kept.reopen(Lease.class, List.of(name), options);
+        if (lease == null) {
+            lease = lockOne(name, options);
+            lease.transaction = kept.watch(lease, lease.held(), options, lease::end);
+        }
         return lease;
     }
 
@@ -224,8 +229,12 @@ public final class Fencepost implements AutoCloseable {
 
     /**
      * Runs {@code work} for the first caller with this key, and gives all later callers its result, which makes a
-     * request safe to retry. The result is stored as JSON, so every caller gets it as Gson reads it back. If the work
-     * throws or its process dies, the next caller runs it again, so each of its steps must be safe to repeat.
+     * request safe to retry. The first caller gets the very object, and the others a copy from its JSON. If the work
+     * throws, returns after an interrupt, or dies with its process, the next caller runs it again, so each of its steps
+     * must be safe to repeat. For writes to PostgreSQL, {@link OnceKeys#transactionOnce} rules that out.
+     *
+     * <p>A lease that runs out, as after a pause, doesn't interrupt the work. If another caller has stored a result
+     * meanwhile, this call returns that one.
      *
      * <p>If the result is too long, or would lose data in JSON, as an instance of a subclass of {@code type} does, this
      * call logs a warning and still returns it. The work counts as done, so later calls fail with the code
@@ -234,9 +243,21 @@ public final class Fencepost implements AutoCloseable {
      * @throws FencepostException with the code {@code other-payload} if the key was used with another
      *     {@link Options#payload}; in a web service, answer with its {@link FencepostException#httpStatus}
      * @throws BusyException if another caller was still doing the work when the wait timeout expired
-     * @throws InvalidRequestException inside a transaction of Spring, unless you set {@link Options#inTransaction}
+     * @throws InvalidRequestException if a retry could not get {@code type} from JSON, or inside a transaction of
+     *     Spring, {@code fenced} or {@code transactionOnce}, unless you set {@link Options#inTransaction}
      */
     public <T, E extends Exception> T once(String key, Class<T> type, Options options, Work<T, E> work)
+            throws E, InterruptedException {
+        return runOnce(key, type, options, work);
+    }
+
+    /** Like the form with a {@code Class}, for a generic type such as {@code List<Ticket>}. */
+    public <T, E extends Exception> T once(String key, ResultType<T> type, Options options, Work<T, E> work)
+            throws E, InterruptedException {
+        return runOnce(key, type.type, options, work);
+    }
+
+    private <T, E extends Exception> T runOnce(String key, Type type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         return new Once(state, codec(), this::fields, this::readGrant).run(key, type, options, work);
     }
@@ -329,13 +350,17 @@ public final class Fencepost implements AutoCloseable {
     Lease lockOne(String name, Options options) throws InterruptedException {
         Endpoint endpoint = new Endpoint(state, "locks", name);
         Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());
-        return nesting.await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
+        return await(List.of(name), new Acquisition<>(endpoint, "take", fields(options), 0, leaseOf), options);
     }
 
     /** Takes the locks for {@link #several} in one request. */
     Lease lockAll(List<String> names, Options options) throws InterruptedException {
-        Acquisition<Lease> acquisition = CombinedLease.acquisition(state, names, fields(options), this::readGrant);
-        return nesting.await(names, acquisition, options);
+        return await(names, CombinedLease.acquisition(state, names, fields(options), this::readGrant), options);
+    }
+
+    private Lease await(List<String> names, Acquisition<Lease> acquisition, Options options)
+            throws InterruptedException {
+        return kept.take(names, options, limited -> nesting.await(names, acquisition, limited));
     }
 
     private JsonObject fields(Options options) {
@@ -343,7 +368,7 @@ public final class Fencepost implements AutoCloseable {
         JsonObject fields = options.toFields();
         fields.addProperty("client", label);
         if (options.payload() != null) {
-            fields.add("payload", codec().writePayload(options.payload()));
+            fields.add("payload", codec().payloads.toJson(options.payload()));
         }
         return fields;
     }
@@ -370,6 +395,7 @@ public final class Fencepost implements AutoCloseable {
         private String client;
         private HttpClient http;
         private Gson gson;
+        private Object objectMapper;
         private Path program;
         private String namespace;
         private Boolean takeover;
@@ -398,11 +424,20 @@ public final class Fencepost implements AutoCloseable {
         }
 
         /**
-         * Sets the Gson for the results and payloads of {@code once}, for instance one with an adapter for
-         * {@code Instant}. If it reads every number of an undeclared type as a double, the client keeps them exact.
+         * Sets the Gson for the results and payloads of {@code once}, for instance one with adapters for your
+         * types. If it reads every number of an undeclared type as a double, the client keeps them exact.
          */
         public Builder gson(Gson gson) {
             this.gson = Objects.requireNonNull(gson);
+            return this;
+        }
+
+        /**
+         * Lets your {@code ObjectMapper} convert the results of {@code once}, with its modules and annotations. The
+         * parameter has no such type, because this package does not depend on Jackson. Payloads stay with Gson.
+         */
+        public Builder jackson(Object objectMapper) {
+            this.objectMapper = Objects.requireNonNull(objectMapper);
             return this;
         }
 
@@ -455,9 +490,10 @@ public final class Fencepost implements AutoCloseable {
 
             // As in the other languages, the variable comes before the configuration's default.
             String store = url.equals("default") ? System.getenv().getOrDefault("FENCEPOST_STORE", url) : url;
+            JsonCodec codec = ownCodec(); // it can throw, so it comes before the service
             PrivateService service = PrivateService.join(new ServiceProcess.Settings(
                     Objects.toString(program, "fencepost"), store, namespace, takeover, metricGroups));
-            return new Fencepost(new ClientState(service, store), service, label(), gson);
+            return new Fencepost(new ClientState(service, store), service, label(), codec);
         }
 
         /** Returns a client of the shared service. It connects at its first request, so the service may start later. */
@@ -470,7 +506,11 @@ public final class Fencepost implements AutoCloseable {
                     ? http
                     : HttpClient.newBuilder().connectTimeout(Duration.ofMillis(Transport.TIMEOUT_MS)).build();
             List<Service> services = urls.stream().<Service>map(url -> new SharedService(chosen, url, token)).toList();
-            return new Fencepost(new ClientState(services), null, label(), gson);
+            return new Fencepost(new ClientState(services), null, label(), ownCodec());
+        }
+
+        private JsonCodec ownCodec() {
+            return gson == null && objectMapper == null ? null : JsonCodec.of(gson, objectMapper);
         }
 
         private String label() {

@@ -22,27 +22,39 @@ final class Futures {
             return (T) afterRelease(lease, (CompletableFuture<?>) result);
         }
         lease.stopWorkBy(() -> cancel(result));
-        if (result instanceof CompletionStage<?> stage) {
-            stage.whenComplete((value, error) -> Background.execute(() -> release(lease)));
-        } else {
-            Background.execute(() -> {
-                try {
-                    ((Future<?>) result).get();
-                } catch (ExecutionException | CancellationException | InterruptedException callerGetsIt) {
-                    return;
-                } finally {
-                    release(lease);
-                }
-            });
-        }
+        whenDone(result, () -> release(lease), () -> release(lease));
         return result;
+    }
+
+    static boolean isFuture(Object result) {
+        return result instanceof Future || result instanceof CompletionStage;
+    }
+
+    /** Runs one of the two tasks in the background, as soon as the future has an outcome. */
+    static void whenDone(Object future, Runnable afterSuccess, Runnable afterFailure) {
+        if (future instanceof CompletionStage<?> stage) {
+            stage.whenComplete((value, error) -> Background.execute(error == null ? afterSuccess : afterFailure));
+            return;
+        }
+        Background.execute(() -> {
+            Runnable next = afterFailure;
+            try {
+                ((Future<?>) future).get();
+                next = afterSuccess;
+            } catch (ExecutionException | CancellationException | InterruptedException callerGetsIt) {
+                return;
+            } finally {
+                next.run();
+            }
+        });
     }
 
     /** Cancelling a {@link CompletableFuture} stops no work, so neither a loss nor the caller cancels the original. */
     private static CompletableFuture<Object> afterRelease(Lease lease, CompletableFuture<?> work) {
         lease.stopWorkBy(() -> {});
         CompletableFuture<Object> released = new CompletableFuture<>();
-        work.whenComplete((value, error) -> Background.execute(() -> {
+        // The caller's stages run on this thread. It inherits the caller's thread-locals, and serves nobody else.
+        Thread completer = new Thread(() -> work.whenComplete((value, error) -> {
             LeaseLostException loss = lease.endWork();
             if (loss != null) {
                 released.completeExceptionally(error == null ? loss : new LeaseLostException(loss.getMessage(), error));
@@ -51,7 +63,9 @@ final class Futures {
             } else {
                 released.complete(value);
             }
-        }));
+        }), "fencepost");
+        completer.setDaemon(true);
+        work.whenComplete((value, error) -> completer.start());
         return released;
     }
 

@@ -1,10 +1,12 @@
 package fencepost;
 
+import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.sql.Statement;
+import java.sql.Types;
 import java.util.Collection;
 import java.util.HashMap;
 import java.util.List;
@@ -23,14 +25,20 @@ final class Jdbc {
     /** Causes can form a cycle. */
     private static final int MAX_CAUSES = 100;
     private static final long CHECK_INTERRUPT_MS = 250;
+    private static final String DRIVER_CONNECTION = "org.postgresql.core.BaseConnection";
 
     private Jdbc() {}
 
     static void requirePostgres(Connection connection, String what) throws SQLException {
+        requirePostgres(connection, what,
+                "take a lock, and send the statements of docs/guides/fence-a-resource.md yourself");
+    }
+
+    static void requirePostgres(Connection connection, String what, String otherwise) throws SQLException {
         String product = connection.getMetaData().getDatabaseProductName();
         if (!product.equals("PostgreSQL")) {
             throw FencepostException.of("unsupported", what + " needs PostgreSQL, but this connection is to " + product
-                    + "; take a lock, and send the statements of docs/guides/fence-a-resource.md yourself");
+                    + "; " + otherwise);
         }
     }
 
@@ -50,10 +58,19 @@ final class Jdbc {
     /** Calls a getter of pgjdbc's connection. With another driver, the answer is empty. */
     static String askDriver(Connection connection, String getter) {
         try {
-            Class<?> type = Class.forName("org.postgresql.core.BaseConnection");
+            Class<?> type = Class.forName(DRIVER_CONNECTION);
             return String.valueOf(type.getMethod(getter).invoke(connection.unwrap(type)));
         } catch (ReflectiveOperationException | SQLException | RuntimeException anotherDriver) {
             return "";
+        }
+    }
+
+    /** Returns the same object for all the proxies of one connection, if the driver is pgjdbc. */
+    static Object identityOf(Connection connection) {
+        try {
+            return connection.unwrap(Class.forName(DRIVER_CONNECTION));
+        } catch (ClassNotFoundException | SQLException | RuntimeException anotherDriver) {
+            return connection;
         }
     }
 
@@ -120,7 +137,9 @@ final class Jdbc {
             ResultSet row = statement.getResultSet();
             if (hasRows && row.next()) {
                 for (int column = 1; column <= row.getMetaData().getColumnCount(); column++) {
-                    columns.put(row.getMetaData().getColumnLabel(column), row.getString(column));
+                    byte[] utf8 = row.getMetaData().getColumnType(column) == Types.BINARY ? row.getBytes(column) : null;
+                    String text = utf8 == null ? row.getString(column) : new String(utf8, StandardCharsets.UTF_8);
+                    columns.put(row.getMetaData().getColumnLabel(column), text);
                 }
             }
             hasRows = statement.getMoreResults();

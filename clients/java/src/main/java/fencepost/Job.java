@@ -76,6 +76,10 @@ public final class Job implements AutoCloseable {
         } catch (InterruptedException interrupted) {
             Thread.currentThread().interrupt();
         }
+        if (activities.jobs.stream().anyMatch(other -> other.name.equals(name) && !other.isClosed)) {
+            Log.warn("this client already has a job named " + name + ", which goes on beside the new one; if the new "
+                    + "one replaces it, as after a reload, close the first Job, or its old code will still run");
+        }
         Job job = new Job(name, activities, rounds);
         activities.jobs.add(job);
         try {

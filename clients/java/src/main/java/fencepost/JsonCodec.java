@@ -3,144 +3,120 @@ package fencepost;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import com.google.gson.Gson;
-import com.google.gson.GsonBuilder;
 import com.google.gson.JsonElement;
-import com.google.gson.JsonPrimitive;
-import com.google.gson.JsonSerializer;
-import com.google.gson.stream.JsonReader;
-import java.io.IOException;
-import java.lang.reflect.Field;
-import java.lang.reflect.Modifier;
-import java.math.BigDecimal;
-import java.math.BigInteger;
+import com.google.gson.reflect.TypeToken;
+import java.lang.reflect.GenericArrayType;
+import java.lang.reflect.ParameterizedType;
+import java.lang.reflect.Type;
+import java.lang.reflect.TypeVariable;
+import java.lang.reflect.WildcardType;
 import java.util.Arrays;
-import java.util.Collection;
-import java.util.Collections;
-import java.util.Date;
-import java.util.HashMap;
-import java.util.IdentityHashMap;
-import java.util.Iterator;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 
 /**
- * Converts the results and payloads of {@code once}. A plain Gson changes some values without an error, so this class
- * configures it to keep those that it can, and finds the others by comparing a result with what comes back.
+ * Converts the results of {@code once}, so that a retry gets what the work has returned. It refuses a type before the
+ * work if that cannot come back from JSON, and afterwards compares each result with what does come back.
  */
 final class JsonCodec {
-    /** A plain Gson drops null values and a date's milliseconds. It reads dates in both forms. */
-    static final JsonCodec DEFAULT = new JsonCodec(new GsonBuilder()
-            .serializeNulls()
-            .registerTypeAdapter(Date.class, (JsonSerializer<Date>) (date, type, context) ->
-                    new JsonPrimitive(new Date(date.getTime()).toInstant().toString()))
-            .create());
+    static final JsonCodec DEFAULT = new JsonCodec(new GsonResults(GsonResults.DEFAULT), GsonResults.DEFAULT);
 
-    private final Gson results;
-    /** Always writes null values, as the other languages do. */
-    private final Gson payloads;
+    final Payloads payloads;
 
-    JsonCodec(Gson gson) {
-        boolean roundsNumbers = gson.fromJson("1", Object.class) instanceof Double;
-        results = roundsNumbers ? gson.newBuilder().setObjectToNumberStrategy(JsonCodec::readExactly).create() : gson;
-        payloads = gson.newBuilder().serializeNulls().create();
+    private final Library library;
+    private final Set<Type> checkedTypes = ConcurrentHashMap.newKeySet();
+
+    /** Gson or Jackson. Its methods fail with unchecked exceptions. */
+    interface Library {
+        /** Throws if it could not read some value of this type. */
+        void checkReadable(Type type);
+
+        JsonElement write(Object value, Type type);
+
+        Object read(JsonElement json, Type type);
     }
 
-    /** Throws if Gson cannot convert this type at all. */
-    void checkType(Class<?> type) {
-        results.getAdapter(type);
+    private JsonCodec(Library library, Gson forPayloads) {
+        this.library = library;
+        this.payloads = new Payloads(forPayloads);
     }
 
-    JsonElement writePayload(Object payload) {
-        try {
-            JsonElement json = payloads.toJsonTree(payload);
-            if (json.isJsonNull()) {
-                throw new IllegalArgumentException("Gson writes null for an anonymous or local class");
-            }
-            return json;
-        } catch (RuntimeException | StackOverflowError error) {
-            throw new InvalidRequestException("the payload cannot be written as JSON; pass plain data: " + error);
+    /** Either can be null. Payloads stay with Gson, or a host that changes to Jackson would refuse the others' keys. */
+    static JsonCodec of(Gson gson, Object objectMapper) {
+        Gson chosen = gson == null ? GsonResults.DEFAULT : gson;
+        return new JsonCodec(objectMapper == null ? new GsonResults(chosen) : new JacksonResults(objectMapper), chosen);
+    }
+
+    /** Throws an {@link InvalidRequestException} if a retry could not get this type. */
+    void checkType(Type type) {
+        if (checkedTypes.contains(type)) {
+            return;
         }
+        LazyWork.refuseAsResult(TypeToken.get(type).getRawType());
+        if (!isComplete(type)) {
+            throw new InvalidRequestException(type.getTypeName() + " doesn't say which classes it holds, so a retry "
+                    + "would get others, and the work has not run; name them all, as in "
+                    + "new ResultType<List<Ticket>>() {}");
+        }
+        try {
+            library.checkReadable(type);
+        } catch (RuntimeException error) {
+            throw new InvalidRequestException("a retry could not read " + type.getTypeName() + " from JSON, so the "
+                    + "work has not run: " + error.getMessage(), error);
+        }
+        checkedTypes.add(type);
     }
 
-    JsonElement write(Object result) {
-        JsonElement json = results.toJsonTree(result);
+    /** Returns the JSON of the result of {@code key}, or throws if that would lose some of its data. */
+    JsonElement write(String key, Object result, Type type) {
+        if (Futures.isFuture(result)) {
+            throw new IllegalArgumentException("it is a future; wait for its value inside the work");
+        }
+        JsonElement json = library.write(result, type);
         if (!UTF_8.newEncoder().canEncode(json.toString())) {
             throw new IllegalArgumentException("it has half a surrogate pair, which UTF-8 cannot hold");
+        }
+
+        Object copy;
+        try {
+            copy = library.read(json, type);
+        } catch (Exception | Error error) { // an adapter may succeed for a later caller
+            Log.warn("the result of " + key + " cannot be read back, so later calls may fail with the code not-kept: "
+                    + error);
+            return json;
+        }
+        Class<?> flattened = new RoundTrip(this == DEFAULT).compare(result, copy);
+        if (flattened != null && type == Map.class) {
+            Log.warn("a retry of " + key + " gets a map in place of each " + flattened.getName() + "; in place of "
+                    + "Map.class, name the type of the values, as in new ResultType<Map<String, Ticket>>() {}");
         }
         return json;
     }
 
-    <T> T read(JsonElement json, Class<T> type) {
-        return results.fromJson(json, type);
-    }
-
-    /**
-     * Throws if {@code copy}, which was read back from the JSON of {@code original}, has lost some of its data. It is
-     * no loss if the declared type is {@code Object} and the copy has maps and lists, or if an adapter omits a field.
-     */
-    void checkSame(Object original, Object copy) throws IllegalAccessException {
-        compare(original, copy, Collections.newSetFromMap(new IdentityHashMap<>()));
-    }
-
-    /** {@code seen} ends the cycles that an adapter can restore. */
-    private void compare(Object original, Object copy, Set<Object> seen) throws IllegalAccessException {
-        if (original == null || original == copy || copy != null && !seen.add(copy)) {
-            return;
-        }
-        Class<?> type = original.getClass();
-        if (copy == null) {
-            if (type.isAnonymousClass() || type.isLocalClass()) {
-                throw changed(type, "null; declare it as a record or a static class");
-            }
-        } else if (original instanceof Map<?, ?> originals && copy instanceof Map<?, ?> copies) {
-            Map<String, Object> byText = new HashMap<>();
-            copies.forEach((key, value) -> byText.put(String.valueOf(key), value));
-            for (Map.Entry<?, ?> entry : originals.entrySet()) {
-                compare(entry.getValue(), byText.get(String.valueOf(entry.getKey())), seen);
-            }
-        } else if (original instanceof Collection<?> originals && copy instanceof Collection<?> copies) {
-            Iterator<?> next = copies.iterator();
-            for (Object element : originals) {
-                compare(element, next.hasNext() ? next.next() : null, seen);
-            }
-        } else if (original instanceof Object[] originals && copy instanceof Object[] copies) {
-            compare(Arrays.asList(originals), Arrays.asList(copies), seen);
-        } else if (original instanceof Date && copy instanceof Date) {
-            if (this == DEFAULT && !copy.equals(original)) {
-                throw changed(type, "a less exact time; give the builder a gson with an adapter for it");
-            }
-        } else if (type == copy.getClass()) {
-            compareFields(original, copy, seen);
-        } else if (copy.getClass().isAssignableFrom(type)) {
-            throw changed(type, "its superclass; declare the exact class, or give the builder a gson that knows both");
+    @SuppressWarnings("unchecked") // the caller has got `type` together with T
+    <T> T read(String key, JsonElement json, Type type) {
+        try {
+            return (T) library.read(json, type);
+        } catch (RuntimeException error) {
+            throw new FencepostException("not-kept", "the work of " + key + " is done, but its stored result is no "
+                    + type.getTypeName() + "; ask for the type that the first call had", error).withHttpStatus();
         }
     }
 
-    private void compareFields(Object original, Object copy, Set<Object> seen) throws IllegalAccessException {
-        for (Class<?> type = original.getClass(); type != null; type = type.getSuperclass()) {
-            for (Field field : type.getDeclaredFields()) {
-                boolean isWritten = (field.getModifiers() & (Modifier.STATIC | Modifier.TRANSIENT)) == 0;
-                if (isWritten && !field.isSynthetic() && field.trySetAccessible()) {
-                    compare(field.get(original), field.get(copy), seen);
-                }
-            }
+    /** {@code Map.class} stands for a JSON object, as {@code Object.class} does for any JSON. */
+    private static boolean isComplete(Type type) {
+        if (type instanceof Class<?> plain) {
+            return plain.isArray()
+                    ? isComplete(plain.getComponentType())
+                    : plain == Map.class || plain.getTypeParameters().length == 0;
+        } else if (type instanceof ParameterizedType generic) {
+            return Arrays.stream(generic.getActualTypeArguments()).allMatch(JsonCodec::isComplete);
+        } else if (type instanceof GenericArrayType array) {
+            return isComplete(array.getGenericComponentType());
+        } else if (type instanceof WildcardType wildcard) {
+            return isComplete(wildcard.getUpperBounds()[0]);
         }
-    }
-
-    private static IllegalArgumentException changed(Class<?> type, String into) {
-        return new IllegalArgumentException(type.getName() + " would come back from JSON as " + into);
-    }
-
-    /** Reads a number whose type is not declared as a Long or a Double, or as a BigDecimal if those would change it. */
-    private static Number readExactly(JsonReader json) throws IOException {
-        String text = json.nextString();
-        if (text.matches("-?\\d+") && new BigInteger(text).bitLength() < Long.SIZE) {
-            return Long.valueOf(text);
-        }
-        Double nearest = Double.valueOf(text);
-        if (nearest.toString().equals(text)) {
-            return nearest;
-        }
-        return new BigDecimal(text);
+        return !(type instanceof TypeVariable);
     }
 }

@@ -5,8 +5,6 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Consumer;
@@ -24,12 +22,16 @@ public class Lease implements AutoCloseable {
     final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
     /** Whether a job's task is inside a {@link FencepostLock} on this lease, and so relies on it. */
     volatile boolean isEnteredByTask;
-    volatile TransactionCheck transaction = TransactionCheck.NONE;
+    /** Null unless the lease must outlast the transaction that has taken it. */
+    volatile KeptLocks.Hold transaction;
+    /** Whether {@link #check} or the callback has told the holder of a loss. */
+    volatile boolean hasReportedLoss;
+    /** The fields by which requests name the lease. */
+    final JsonObject identity;
 
     private final Endpoint endpoint;
     private final Grant grant;
     private final String releaseOperation;
-    private final JsonObject identity;
     /** Only a {@link CombinedLease} can have more than one. */
     private final List<Watchdog> watchdogs;
     private final AtomicBoolean released = new AtomicBoolean();
@@ -92,6 +94,7 @@ public class Lease implements AutoCloseable {
     public void check() {
         LeaseLostException loss = poll();
         if (loss != null) {
+            hasReportedLoss = true;
             interrupt.sendIfHolder();
             throw loss;
         }
@@ -106,16 +109,16 @@ public class Lease implements AutoCloseable {
      * calls do nothing, and neither does a call while a job's task has entered this lock through
      * {@link Fencepost#reentrant}.
      *
-     * <p>If the transaction of Spring that took the lock has yet to commit, that commit fails with an
-     * {@link InvalidRequestException}, unless you have set {@link Options#inTransaction}.
+     * <p>If the transaction of Spring that took the lock has yet to commit, the lock stays held until that
+     * transaction ends, unless you have set {@link Options#inTransaction}.
      *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
      *     {@link Options#checkManually}, that is only logged
      */
     @Override
     public void close() {
-        LeaseLostException loss = isEnteredByTask ? null : endWork();
-        transaction.afterRelease();
+        boolean staysHeld = isEnteredByTask || transaction != null && transaction.keepsLocks();
+        LeaseLostException loss = staysHeld ? null : endWork();
         if (loss != null) {
             throw loss;
         }
@@ -148,8 +151,11 @@ public class Lease implements AutoCloseable {
                         endOfThreadHold.complete(null);
                     }
                     if (callback != null) {
-                        endpoint.state.clock.reportLoss(() -> callback.accept(loss));
-                    } else if (!isCheckedManually) {
+                        endpoint.state.clock.reportLoss(() -> {
+                            hasReportedLoss = true;
+                            callback.accept(loss);
+                        });
+                    } else if (!isCheckedManually && interruptsAtLoss()) {
                         stopWork.run();
                     }
                 });
@@ -172,6 +178,7 @@ public class Lease implements AutoCloseable {
         T result;
         try {
             result = work.run(this);
+            LazyWork.refusePublisher(result, "it would run after the release of " + name());
         } catch (Exception error) {
             LeaseLostException loss = endWork();
             if (loss != null) {
@@ -182,7 +189,7 @@ public class Lease implements AutoCloseable {
             end();
             throw error;
         }
-        if (result instanceof Future || result instanceof CompletionStage) {
+        if (Futures.isFuture(result)) {
             return Futures.holdUntilDone(this, result);
         }
         close();
@@ -192,7 +199,7 @@ public class Lease implements AutoCloseable {
     /** From now on, a loss calls {@code stop} instead of interrupting the thread that took the lock. */
     void stopWorkBy(Runnable stop) {
         endOfThreadHold.complete(null);
-        Watchdog watchdog = watchdogs.get(0);
+        Watchdog watchdog = watchdog();
         synchronized (watchdog) { // it reports a loss within this monitor, so either it or this block calls `stop`
             boolean isLost = watchdog.poll() != null;
             stopWork = () -> endpoint.state.clock.reportLoss(stop);
@@ -203,22 +210,21 @@ public class Lease implements AutoCloseable {
         }
     }
 
-    /** Stores the result of {@code once}, which frees its key. If nothing is recorded, the key stays for its TTL. */
-    <T> T keep(T value, Class<T> type, JsonCodec codec) {
-        Watchdog watchdog = watchdogs.get(0);
-        watchdog.mute(); // a renewal that arrives after the result finds the key free
-        interrupt.withdraw();
-        try {
-            return new ResultWriter(endpoint, identity, watchdog).store(value, type, codec);
-        } catch (FencepostException error) {
-            endHold(error instanceof LeaseLostException loss ? loss : new LeaseLostException(error.getMessage(), null));
-            throw error;
-        } finally {
-            endHold(null);
-            released.set(true);
-            watchdog.stop();
-            unlist();
-        }
+    /** The watchdog calls it within its monitor, at a loss. */
+    boolean interruptsAtLoss() {
+        return true;
+    }
+
+    Watchdog watchdog() {
+        return watchdogs.get(0);
+    }
+
+    /** Ends a lease that another request has released. {@code loss} can be null. */
+    void endWithoutRelease(LeaseLostException loss) {
+        endHold(loss);
+        released.set(true);
+        watchdogs.forEach(Watchdog::stop);
+        unlist();
     }
 
     /** Reports a loss because the client is closing, and leaves the lock to expire. */

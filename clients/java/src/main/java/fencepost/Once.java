@@ -1,64 +1,93 @@
 package fencepost;
 
+import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import fencepost.Transport.Reply;
-import java.util.Iterator;
-import java.util.concurrent.CompletionStage;
-import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicReference;
+import java.lang.reflect.Type;
 import java.util.function.Function;
-import java.util.stream.BaseStream;
 
 /** The steps of {@link Fencepost#once}: ask for the key, and either return its result or do the work and keep that. */
 record Once(
         ClientState state, JsonCodec codec, Function<Options, JsonObject> fields, Function<Reply, Grant> readGrant) {
 
-    <T, E extends Exception> T run(String key, Class<T> type, Options options, Work<T, E> work)
+    <T, E extends Exception> T run(String key, Type type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         options.refuseManualCheck("once");
         TransactionCheck.beforeOnce(key, options);
         codec.checkType(type); // before the work has had its effect
-        // Otherwise the key would count as done, although the work has not run yet, and may still fail.
-        if (type == Future.class || type == CompletionStage.class) {
-            throw new InvalidRequestException("once cannot store a future; wait for its value inside the work");
-        } else if (BaseStream.class.isAssignableFrom(type) || Iterator.class.isAssignableFrom(type)) {
-            throw new InvalidRequestException("once cannot store a stream or an iterator; return a list instead");
+
+        Acquisition.Result<OnceLease> begun = begin(key, options);
+        OnceLease lease = begun.lease();
+        if (lease == null) {
+            return codec.read(key, begun.reply().body().get("result"), type);
         }
 
-        Acquisition.Result<Lease> begun = begin(key, options);
-        if (begun.lease() == null) {
-            return codec.read(begun.reply().body().get("result"), type);
+        T result = work(lease, options, work);
+        if (Futures.isFuture(result)) { // the key stays busy until its outcome is known
+            lease.stopWorkBy(() -> {});
+            Futures.whenDone(result, () -> lease.keep(() -> codec.write(key, result, type)), lease::end);
+            return result;
         }
-
-        // Only the failures of this `once` get an HTTP status, so we have to tell them from those of its work.
-        AtomicReference<Exception> errorOfWork = new AtomicReference<>();
-        Work<T, E> watched = lease -> {
-            try {
-                return work.run(lease);
-            } catch (Exception error) {
-                errorOfWork.set(error);
-                FencepostException.clearHttpStatus(error); // it may be the refusal of another `once`
-                throw error;
-            }
-        };
+        JsonElement earlier = lease.keep(() -> codec.write(key, result, type));
         try {
-            return begun.lease().<T, E>run(lease -> lease.keep(watched.run(lease), type, codec));
-        } catch (FencepostException error) {
-            throw error == errorOfWork.get() ? error : error.withHttpStatus();
+            return earlier == null ? result : codec.read(key, earlier, type);
+        } catch (FencepostException unreadable) {
+            throw new LeaseLostException("the lease of " + key + " had ended, and another caller has stored a result "
+                    + "that this one cannot read", unreadable).withHttpStatus();
         }
     }
 
-    private Acquisition.Result<Lease> begin(String key, Options options) throws InterruptedException {
+    /** Returns the result of work that has finished. Otherwise it frees the key, and throws. */
+    private static <T, E extends Exception> T work(OnceLease lease, Options options, Work<T, E> work)
+            throws E, InterruptedException {
         try {
-            Endpoint endpoint = new Endpoint(state, "once", key);
-            Function<Reply, Lease> leaseOf = reply -> reply.body().has("at_unix_ms")
-                    ? null // the work is already done, and the reply has its result
-                    : new Lease(endpoint, readGrant.apply(reply), "leave", new JsonObject());
-            // Even a call that does not wait for the key waits for the store.
-            long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_TIMEOUT_MS - Transport.TIMEOUT_MS : 0;
-            return new Acquisition<>(endpoint, "begin", fields.apply(options), extraTimeMs, leaseOf).await(options);
+            T result = work.run(lease);
+            LazyWork.refusePublisher(result, "nothing was stored, and the key is free");
+            if (!Futures.isFuture(result) && lease.endStops() && !options.succeedsAfterStop()) {
+                Thread.interrupted();
+                throw new InterruptedException("the work of " + lease.name() + " has returned after it was told to "
+                        + "stop, so it counts as unfinished, and the next call runs it again");
+            }
+            return result;
+        } catch (Exception error) {
+            // Only the failures of this `once` get an HTTP status, and this one may be the refusal of another.
+            FencepostException.clearHttpStatus(error);
+            LeaseLostException loss = lease.end();
+            if (loss != null) {
+                throw new LeaseLostException(loss.getMessage(), error).withHttpStatus();
+            }
+            throw error;
+        } catch (Throwable error) { // Kotlin and Scala also throw what is neither an Exception nor an Error
+            lease.end();
+            throw error;
+        }
+    }
+
+    private Acquisition.Result<OnceLease> begin(String key, Options options) throws InterruptedException {
+        try {
+            JsonObject request = fields.apply(options);
+            try {
+                return ask(key, request, options);
+            } catch (FencepostException error) {
+                if (!error.code().equals("other-payload")) {
+                    throw error;
+                }
+                request.add("payload", codec.payloads.otherForm(options.payload()).orElseThrow(() -> error));
+                return ask(key, request, options);
+            }
         } catch (FencepostException error) {
             throw error.withHttpStatus();
         }
+    }
+
+    private Acquisition.Result<OnceLease> ask(String key, JsonObject request, Options options)
+            throws InterruptedException {
+        Endpoint endpoint = new Endpoint(state, "once", key);
+        Function<Reply, OnceLease> leaseOf = reply -> reply.body().has("at_unix_ms")
+                ? null // the work is already done, and the reply has its result
+                : new OnceLease(endpoint, readGrant.apply(reply), request);
+        // Even a call that does not wait for the key waits for the store.
+        long extraTimeMs = options.waitMs() == 0 ? Transport.STORE_TIMEOUT_MS - Transport.TIMEOUT_MS : 0;
+        return new Acquisition<>(endpoint, "begin", request, extraTimeMs, leaseOf).await(options);
     }
 }

@@ -105,9 +105,10 @@ public final class Options {
     }
 
     /**
-     * Lets a lock or {@code once} end inside a transaction of Spring, which the client otherwise refuses, because the
-     * next holder would read the rows before the commit. Set it if the lock protects none of that transaction's rows,
-     * as with a lock around a file, an API call or a {@code REQUIRES_NEW} method.
+     * Lets a lock end inside a transaction of Spring, and {@code once} also inside {@code fenced} or
+     * {@code transactionOnce}. The client otherwise prevents that, because the next holder would read the rows before
+     * the commit. Set it if the lock protects none of that transaction's rows, as with a lock around a file, an API
+     * call or a {@code REQUIRES_NEW} method.
      */
     public Options inTransaction() {
         return with(Flag.IN_TRANSACTION);
@@ -171,9 +172,8 @@ public final class Options {
     }
 
     /**
-     * Like {@link #payload(String)}, for a value that the client's Gson writes as JSON, such as a record or a map. The
-     * same JSON is the same payload in every language, whatever the order of its keys. Use a list rather than a set,
-     * because the order of elements does matter.
+     * Like {@link #payload(String)}, for bytes, or for a value that Gson writes as JSON, such as a record or a map. The
+     * same JSON is the same payload in every language, whatever the order of its keys.
      */
     public Options payload(Object payload) {
         return new Options(fields, waitMs, lossCallback, flags, Objects.requireNonNull(payload), ofFenced);
@@ -216,8 +216,8 @@ public final class Options {
     }
 
     /**
-     * Counts a scheduled run as a success if its task returns after closing the job has interrupted it. By default
-     * such a run counts as failed, because it may be half done. Set this only if your task throws when it stops early.
+     * Counts a scheduled run or the work of {@code once} as finished if it returns after an interrupt. By default such
+     * work counts as failed, because it may be half done. Set this only if your work throws when it stops early.
      */
     public Options succeedAfterStop() {
         return with(Flag.SUCCEED_AFTER_STOP);
@@ -251,7 +251,7 @@ public final class Options {
 
     /** Returns the options with which {@code fenced} takes its own locks, whose loss interrupts nothing. */
     Options forLocksOfFenced() {
-        return with(OfFenced.NONE).onLoss(lossCallback == null ? loss -> {} : lossCallback);
+        return with(OfFenced.NONE).inTransaction().onLoss(lossCallback == null ? loss -> {} : lossCallback);
     }
 
     /** Returns null if there is none. */
@@ -266,6 +266,17 @@ public final class Options {
 
     boolean isExclusive() {
         return !fields.has("shared") && !fields.has("permits");
+    }
+
+    /** Whether a holder with these options also has what {@code other} asks for. */
+    boolean coversModeOf(Options other) {
+        return Objects.equals(fields.get("of"), other.fields.get("of"))
+                && (!fields.has("shared") || other.fields.has("shared"));
+    }
+
+    /** Such a semaphore lets several holders work at once, so it cannot be what protects a row. */
+    boolean admitsOtherPermits() {
+        return fields.has("permits") && fields.get("permits").getAsInt() < fields.get("of").getAsInt();
     }
 
     Options withWaitMs(long limitMs) {

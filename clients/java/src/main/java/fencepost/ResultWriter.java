@@ -3,44 +3,62 @@ package fencepost;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
+import java.util.List;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /**
- * Stores the result of {@code once}. If that fails, it marks the work as done without a result and logs a warning,
- * because the work has had its effect, and the next caller must not repeat it.
+ * Stores the result of {@code once}, even if the lease has ended. If that fails, it marks the work as done without a
+ * result and logs a warning, because the work has had its effect, and the next caller must not repeat it.
  */
-record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
+final class ResultWriter {
     private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
+    /** How long a result that is already late waits for a service that is restarting. */
+    private static final long LATE_LIMIT_MS = 5000;
 
-    /** Stores the value, or else that the work is done. Returns what the worker gets. Throws only after a loss. */
-    <T> T store(T value, Class<T> type, JsonCodec codec) {
-        T result = value;
-        try {
-            JsonElement json = codec.write(value);
-            T copy = readBack(json, value, type, codec);
-            codec.checkSame(value, copy);
-            result = copy;
-            keep("result", json);
-        } catch (Exception | Error error) { // a value that contains itself overflows the stack
-            if (error instanceof FencepostException refusal && isLoss(refusal)) {
-                throw refusal;
-            }
-            String consequence = giveUpResult(error);
-            Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + error);
-        }
-        return result;
+    private final Endpoint endpoint;
+    private final JsonObject identity;
+    private final JsonObject begin;
+    private final Watchdog watchdog;
+    private final boolean wasLate;
+    /** Null until the service has said that the lease is gone. */
+    private LeaseLostException loss;
+    /** What the store has for the key, if this result came late. */
+    private JsonElement stored;
+
+    ResultWriter(Endpoint endpoint, JsonObject identity, JsonObject begin, Watchdog watchdog) {
+        this.endpoint = endpoint;
+        this.identity = identity;
+        this.begin = begin;
+        this.watchdog = watchdog;
+        this.wasLate = watchdog.remainingMs() == 0;
     }
 
-    /** A failure here doesn't prevent storing the result, since an adapter may succeed for a later caller. */
-    private <T> T readBack(JsonElement json, T value, Class<T> type, JsonCodec codec) {
+    /**
+     * Stores the result, or else that the work is done. Returns the result of a caller that has come first, or null.
+     * Throws the loss only if the service cannot take a late result for this key.
+     */
+    JsonElement store(Supplier<JsonElement> result) {
         try {
-            return codec.read(json, type);
-        } catch (Exception | Error error) {
-            Log.warn("the work of " + endpoint.name() + " is done, and this call returns its result unchanged, "
-                    + "since Gson cannot read it back: " + error);
-            return value;
+            JsonElement json = result.get();
+            keep("result", json);
+            return stored == null || CanonicalJson.of(stored).equals(CanonicalJson.of(json)) ? null : stored;
+        } catch (Exception | Error error) { // a value that contains itself overflows the stack
+            if (error == loss) {
+                throw loss;
+            }
+            String consequence = giveUpResult(error);
+            if (stored == null) {
+                Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + error);
+            }
+            return stored;
         }
+    }
+
+    /** Returns null unless the lease was lost. */
+    LeaseLostException loss() {
+        return loss;
     }
 
     /** Tries to mark the work as done, and returns the part of the warning that says what later calls will find. */
@@ -52,9 +70,8 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         try {
             keep("without_result", new JsonPrimitive(true));
         } catch (FencepostException error) {
-            // If the first request failed in an outage, this proves no loss: the lease may have ended after the work,
-            // and the stored result may be our own.
-            if (isLoss(error) && !(cause instanceof UnavailableException)) {
+            // After an outage, this proves no loss: the lease may have ended because our first request has arrived.
+            if (error == loss && !(cause instanceof UnavailableException)) {
                 throw error;
             }
             // With these codes, the service refuses a result but has marked the work as done.
@@ -66,12 +83,36 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
         return "its result cannot be stored, so later calls fail with the code not-kept";
     }
 
+    private void keep(String field, JsonElement value) {
+        if (loss == null) {
+            try {
+                send("keep", identity.deepCopy(), field, value);
+                return;
+            } catch (FencepostException error) {
+                if (!(error instanceof LeaseLostException) && !error.code().equals("repeated")) {
+                    throw error;
+                }
+                loss = error instanceof LeaseLostException lost
+                        ? lost
+                        : new LeaseLostException("the lease of " + endpoint.name() + " had ended", error);
+            }
+        }
+
+        JsonObject fields = new JsonObject();
+        List.of("payload", "keep_for", "client").forEach(name -> fields.add(name, begin.get(name)));
+        try {
+            stored = send("keep-late", fields, field, value).get("result");
+        } catch (FencepostException error) {
+            // The key now belongs to another request, or the service is that of 0.2.0.
+            throw List.of("other-payload", "not-found").contains(error.code()) ? loss : error;
+        }
+    }
+
     /**
      * Repeats the request during an outage, for as long as the lease has left now. Later renewals don't extend that,
      * because a proxy that lets them pass but always cuts this request would make the loop endless.
      */
-    private void keep(String field, JsonElement value) {
-        JsonObject fields = identity.deepCopy();
+    private JsonObject send(String operation, JsonObject fields, String field, JsonElement value) {
         fields.add(field, value);
         AtomicBoolean hasWarned = new AtomicBoolean();
         Consumer<UnavailableException> warnOnce = error -> {
@@ -80,11 +121,8 @@ record ResultWriter(Endpoint endpoint, JsonObject identity, Watchdog watchdog) {
                         + error.getMessage());
             }
         };
-        Endpoint.Attempt attempt = () -> endpoint.post("keep", fields, Transport.STORE_TIMEOUT_MS);
-        endpoint.sendDespiteInterrupts(watchdog.remainingMs(), warnOnce, attempt);
-    }
-
-    private static boolean isLoss(FencepostException error) {
-        return error instanceof LeaseLostException || error.code().equals("repeated");
+        Endpoint.Attempt attempt = () -> endpoint.post(operation, fields, Transport.STORE_TIMEOUT_MS);
+        long limitMs = wasLate || loss != null ? LATE_LIMIT_MS : watchdog.remainingMs();
+        return endpoint.sendDespiteInterrupts(limitMs, warnOnce, attempt).body();
     }
 }

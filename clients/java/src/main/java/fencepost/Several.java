@@ -1,10 +1,6 @@
 package fencepost;
 
-import static java.nio.charset.StandardCharsets.UTF_8;
-
-import java.util.Arrays;
 import java.util.Collection;
-import java.util.Comparator;
 import java.util.HashSet;
 import java.util.List;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -26,16 +22,14 @@ public final class Several implements AutoCloseable {
     private static final long MIN_WAIT_MS = 250;
     /** How often {@code close} checks whether a release has given up. */
     private static final long POLL_MS = 500;
-    /** All clients of Fencepost take locks in this order, so no two wait for each other. */
-    private static final Comparator<String> BY_BYTES =
-            Comparator.comparing(name -> name.getBytes(UTF_8), Arrays::compareUnsigned);
 
     private final Transport transport;
     private final List<String> names;
     private final Options options;
-    private final TransactionCheck transaction;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
     private final LossInterrupt interrupt = new LossInterrupt();
+    /** Null unless the locks must outlast the transaction that has taken them. */
+    private volatile KeptLocks.Hold transaction;
 
     // The monitor guards these.
     /** While this is false, a loss interrupts the wait for the remaining locks, whatever the options say. */
@@ -51,14 +45,18 @@ public final class Several implements AutoCloseable {
             throw new InvalidRequestException("the list names a lock twice; name each lock once");
         }
         this.transport = transport;
-        this.names = names.stream().sorted(BY_BYTES).toList();
+        // All clients of Fencepost take locks in this order, so no two wait for each other.
+        this.names = names.stream().sorted(CanonicalJson.BY_BYTES).toList();
         this.options = options;
-        this.transaction = TransactionCheck.begin(this.names.get(0), options);
     }
 
     static Several take(Fencepost locks, Transport transport, Collection<String> names, Options options)
             throws InterruptedException {
         Several several = new Several(transport, names, options);
+        Several open = locks.kept.reopen(Several.class, several.names, options);
+        if (open != null) {
+            return open;
+        }
         Options each = options.onLoss(several::reportLoss);
         try {
             several.takeAll(locks, each);
@@ -69,6 +67,7 @@ public final class Several implements AutoCloseable {
                 several.leases.forEach(Lease::workStaysOnThread);
             }
             several.check();
+            several.transaction = locks.kept.watch(several, several.held(), options, several::end);
             return several;
         } catch (InterruptedException interrupted) {
             boolean isFromLoss = several.interrupt.isSent();
@@ -108,8 +107,7 @@ public final class Several implements AutoCloseable {
     /** Releases all the locks, and treats a loss or an open transaction as {@link Lease#close} does. */
     @Override
     public void close() {
-        LeaseLostException loss = end();
-        transaction.afterRelease();
+        LeaseLostException loss = transaction != null && transaction.keepsLocks() ? null : end();
         if (loss != null && options.checksManually()) {
             Lease.warnOfLoss(loss);
         } else if (loss != null) {

@@ -1,18 +1,23 @@
 package fencepost;
 
+import java.lang.reflect.Field;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.WeakHashMap;
 import java.util.function.Consumer;
 import javax.sql.DataSource;
 
 /**
- * Calls Spring by reflection, so that this package does not depend on it. It uses only public methods that have kept
- * their signatures since Spring 4.
+ * Calls Spring by reflection, so that this package does not depend on it. It uses only methods and fields that have
+ * kept their signatures since Spring 4.
  */
 final class Spring {
     static final String MANAGER = "transaction.PlatformTransactionManager";
@@ -20,6 +25,8 @@ final class Spring {
     /** It keeps the current thread's transaction and its resources. */
     static final String THREAD = "transaction.support.TransactionSynchronizationManager";
     static final String CONNECTIONS = "jdbc.datasource.DataSourceUtils";
+    static final String CONNECTION_HOLDER = "jdbc.datasource.ConnectionHolder";
+    static final String SYNCHRONIZATION = "transaction.support.TransactionSynchronization";
     private static final String JDBC_MANAGER = "jdbc.datasource.DataSourceTransactionManager";
     private static final String TEST = "test.context.transaction.TestTransaction";
     private static final int PROPAGATION_REQUIRES_NEW = 3;
@@ -65,9 +72,47 @@ final class Spring {
                 || call(THREAD, null, "getCurrentTransactionIsolationLevel") != null);
     }
 
-    /** Whether Spring's test framework has begun a transaction around the test on this thread. */
+    /** Whether the open transaction is the one that Spring's test framework has begun, and no newer one. */
     boolean isInTestTransaction() {
-        return has(loader, TEST) && (Boolean) call(TEST, null, "isActive");
+        if (!has(loader, TEST) || !(Boolean) call(TEST, null, "isActive")) {
+            return false;
+        }
+        try {
+            Object tests = field(type("test.context.transaction.TransactionContextHolder"), "currentTransactionContext")
+                    .get(null);
+            Object test = ((ThreadLocal<?>) tests).get();
+            Object definition = field(test.getClass(), "transactionDefinition").get(test);
+            Object name = call("transaction.TransactionDefinition", definition, "getName");
+            return Objects.equals(name, call(THREAD, null, "getCurrentTransactionName"));
+        } catch (ReflectiveOperationException otherVersion) {
+            return true;
+        }
+    }
+
+    /**
+     * Whether {@code holder}, which is bound to a DataSource and can be null, belongs to a transaction on that one. A
+     * JdbcTemplate also binds a holder during the transaction of another database.
+     */
+    boolean isOfTransaction(Object holder) {
+        try {
+            return holder != null && (!(Boolean) call(CONNECTION_HOLDER, holder, "isSynchronizedWithTransaction")
+                    || field(type(CONNECTION_HOLDER), "transactionActive").getBoolean(holder));
+        } catch (ReflectiveOperationException otherVersion) {
+            return true;
+        }
+    }
+
+    Object resourceOf(Object factory) {
+        return call(THREAD, null, "getResource", factory);
+    }
+
+    Collection<?> resources() {
+        return List.copyOf(((Map<?, ?>) call(THREAD, null, "getResourceMap")).values());
+    }
+
+    /** Returns the callbacks of the open transaction. */
+    List<?> synchronizations() {
+        return (List<?>) call(THREAD, null, "getSynchronizations");
     }
 
     Object newManager(DataSource pool) {
@@ -89,7 +134,7 @@ final class Spring {
 
     /** Runs {@code callback} at this method of TransactionSynchronization, after those that are registered so far. */
     void synchronize(String event, Consumer<Object[]> callback) {
-        Class<?>[] types = {type("transaction.support.TransactionSynchronization")};
+        Class<?>[] types = {type(SYNCHRONIZATION)};
         Object synchronization = Proxy.newProxyInstance(loader, types, (self, method, arguments) -> {
             if (method.getName().equals(event)) {
                 callback.accept(arguments);
@@ -134,6 +179,12 @@ final class Spring {
         } catch (ReflectiveOperationException error) {
             throw unusable(error);
         }
+    }
+
+    static Field field(Class<?> type, String name) throws NoSuchFieldException {
+        Field field = type.getDeclaredField(name);
+        field.trySetAccessible();
+        return field;
     }
 
     private static Spring find(Class<?> user, String type, Set<ClassLoader> lacking) {

@@ -8,7 +8,6 @@ import java.util.Set;
  */
 final class SpringStack {
     private static final String CALLBACKS = "org.springframework.transaction.support.TransactionSynchronizationUtils";
-    private static final String TEST = "org.springframework.test.context.transaction.TransactionContext";
     /** These run work in a transaction, so any frame beyond theirs can be about an older one. */
     private static final Set<String> BOUNDARIES = Set.of(
             "org.springframework.transaction.interceptor.TransactionAspectSupport.invokeWithinTransaction",
@@ -17,14 +16,6 @@ final class SpringStack {
 
     private SpringStack() {}
 
-    /** Whether the innermost callback is a beforeCommit, even if a method has joined the transaction since. */
-    static boolean isInBeforeCommit() {
-        return StackWalker.getInstance().walk(frames -> frames
-                .filter(frame -> frame.getClassName().equals(CALLBACKS))
-                .limit(1)
-                .anyMatch(frame -> frame.getMethodName().equals("triggerBeforeCommit")));
-    }
-
     static boolean isInAfterCommit() {
         return isCalledBy(CALLBACKS, "invokeAfterCommit");
     }
@@ -32,11 +23,6 @@ final class SpringStack {
     /** Whether the thread is in a callback that comes too late to stop the commit. */
     static boolean isCompleting() {
         return isCalledBy(CALLBACKS, "triggerBeforeCompletion") || isInAfterCommit();
-    }
-
-    /** Whether Spring's test framework is ending the transaction that it has begun around a test. */
-    static boolean isEndingTest() {
-        return isCalledBy(TEST, "endTransaction");
     }
 
     /** It overlooks a newer transaction that the program has begun by hand, with {@code getTransaction}. */

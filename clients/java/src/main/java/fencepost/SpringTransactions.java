@@ -17,7 +17,7 @@ public final class SpringTransactions {
     private static final int UNKNOWN = 2;
     /** The number of callbacks that our commit always registers. Any further callback is the program's. */
     private static final int OWN_CALLBACKS = 2;
-    private static final String CONNECTION_HOLDER = "jdbc.datasource.ConnectionHolder";
+    private static final String CONNECTION_HOLDER = Spring.CONNECTION_HOLDER;
     /** The server runs the query of such a cursor at the commit, which then fails. */
     private static final String FORBID_COMMIT = "DECLARE fencepost_failed CURSOR WITH HOLD FOR "
             + "SELECT pg_catalog.current_setting('the transaction has failed')";
@@ -66,13 +66,13 @@ public final class SpringTransactions {
                 : (DataSource) spring.create("jdbc.datasource.TransactionAwareDataSourceProxy", DataSource.class, pool);
     }
 
-    /** Refuses an open transaction, and frees the thread's connections, which the lock's holder may be waiting for. */
+    /** Refuses a transaction on this pool, and frees the thread's connections, which the lock's holder may need. */
     void prepareThread() throws SQLException {
-        if (spring.isInTransaction() && !spring.hasTransactionEnded()) {
+        Object holder = resourceOf(pool);
+        if (spring.isInTransaction() && !spring.hasTransactionEnded() && spring.isOfTransaction(holder)) {
             throw JdbcTransaction.insideTransaction();
         }
         // In a listener, the program may still have the connection of the transaction that has ended.
-        Object holder = resourceOf(pool);
         boolean isInUse = holder != null && (Boolean) spring.call(CONNECTION_HOLDER, holder, "isOpen");
         if (!isInUse && !spring.hasChangedConnection()) {
             EntityManagers.releaseConnections(spring);
@@ -95,7 +95,7 @@ public final class SpringTransactions {
     }
 
     private Object resourceOf(Object factory) {
-        return spring.call(Spring.THREAD, null, "getResource", factory);
+        return spring.resourceOf(factory);
     }
 
     /**
@@ -169,7 +169,7 @@ public final class SpringTransactions {
             // The program's own callbacks before the commit can still write or fail, so the checks must follow them.
             spring.synchronize("beforeCommit", unused -> {
                 runChecks(checks);
-                List<?> callbacks = (List<?>) spring.call(Spring.THREAD, null, "getSynchronizations");
+                List<?> callbacks = spring.synchronizations();
                 spring.synchronize("beforeCompletion", none -> {
                     if (callbacks.size() > OWN_CALLBACKS) {
                         refuseFailedTransaction();

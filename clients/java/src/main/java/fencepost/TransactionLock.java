@@ -3,8 +3,6 @@ package fencepost;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import java.nio.ByteBuffer;
-import java.security.MessageDigest;
-import java.security.NoSuchAlgorithmException;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Collection;
@@ -12,6 +10,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.SortedMap;
 import java.util.TreeMap;
+import java.util.function.LongSupplier;
 import java.util.regex.Pattern;
 import java.util.stream.Collectors;
 import javax.sql.DataSource;
@@ -89,20 +88,29 @@ public final class TransactionLock {
         if (locks.size() == 1 && answerOf(Jdbc.query(connection, Sql.LOCK_TRY, first)).equals("taken")) {
             return;
         }
+        Long busy = await(connection, locks.keySet(), () -> options.waitMs() - began.elapsedMs());
+        if (busy != null) {
+            String lock = locks.get(busy);
+            String message = "another transaction holds " + lock + ", so this call has taken no lock";
+            throw new BusyException(message, lock, null);
+        }
+    }
+
+    /** Takes all the advisory locks and returns null, or else takes none and returns the one that stayed busy. */
+    static Long await(Connection connection, Collection<Long> locks, LongSupplier remainingMs)
+            throws SQLException, InterruptedException {
         // The driver sends a script without a statement of another thread in between, so overlapping calls take turns.
         String script = String.join("; ", Sql.LOCK_ARGUMENTS, Sql.LOCK_WAIT, Sql.LOCK_ANSWER);
-        String keys = locks.keySet().stream().map(String::valueOf).collect(Collectors.joining(",", "{", "}"));
+        String keys = locks.stream().map(String::valueOf).collect(Collectors.joining(",", "{", "}"));
         while (!Thread.interrupted()) {
             long longestMs = Math.min(Jdbc.timeoutMs(connection) / 2, LONGEST_WAIT_MS);
-            long leftMs = Math.min(Math.max(options.waitMs() - began.elapsedMs(), 0), longestMs);
+            long leftMs = Math.min(Math.max(remainingMs.getAsLong(), 0), longestMs);
             String answer = answerOf(Jdbc.queryInterruptibly(connection, script, List.of(leftMs + " ms", keys, keys)));
             if (answer.equals("taken")) {
-                return;
+                return null;
             }
-            if (began.elapsedMs() >= options.waitMs()) {
-                String lock = locks.get(Long.valueOf(answer));
-                String message = "another transaction holds " + lock + ", so this call has taken no lock";
-                throw new BusyException(message, lock, null);
+            if (remainingMs.getAsLong() <= 0) {
+                return Long.valueOf(answer);
             }
         }
         throw new InterruptedException();
@@ -152,15 +160,10 @@ public final class TransactionLock {
     }
 
     private static long key(String namespace, String name) {
-        try {
-            byte[] digest = MessageDigest.getInstance("SHA-256").digest((namespace + "\0" + name).getBytes(UTF_8));
-            return ByteBuffer.wrap(digest).getLong();
-        } catch (NoSuchAlgorithmException error) {
-            throw new AssertionError("every JVM has SHA-256", error);
-        }
+        return ByteBuffer.wrap(Payloads.sha256((namespace + "\0" + name).getBytes(UTF_8))).getLong();
     }
 
-    private static String checked(String what, String name) {
+    static String checked(String what, String name) {
         if (name.isEmpty() || name.getBytes(UTF_8).length > MAX_NAME_BYTES || INVISIBLE.matcher(name).find()) {
             throw InvalidRequestException.aboutName("the " + what + " must have 1 to " + MAX_NAME_BYTES
                     + " bytes, without control characters or an invisible end");

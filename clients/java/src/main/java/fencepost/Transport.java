@@ -98,6 +98,11 @@ final class Transport {
                 || cause instanceof HttpTimeoutException && !(cause instanceof HttpConnectTimeoutException);
     }
 
+    /** Whether a request could have this value at all. */
+    static boolean fits(JsonElement value) {
+        return value.toString().getBytes(UTF_8).length < MAX_BODY_BYTES;
+    }
+
     static boolean isProblem(JsonObject body) {
         return text(body, "type").startsWith(PROBLEMS);
     }
@@ -158,7 +163,7 @@ final class Transport {
         }
 
         // A caller can repeat other calls after a proxy's timeout or rate limit, but the result of once would be lost.
-        boolean isTemporary = status >= 500 || (status == 408 || status == 429) && request.path().contains("/keep?");
+        boolean isTemporary = status >= 500 || (status == 408 || status == 429) && request.path().contains("/-/keep");
         throw FencepostException.of(
                 isTemporary ? "unreachable" : "unexpected",
                 "the reply from " + service.name() + " has status " + status

@@ -37,6 +37,7 @@ final class Watchdog {
     private Consumer<LeaseLostException> listener;
     private FencepostException lastError;
     private LeaseLostException loss;
+    private boolean hasRunOut;
 
     /** How a batch names the lease, and how much of its limits that uses. */
     record Entry(JsonObject fields, int names, int bytes) {}
@@ -98,10 +99,16 @@ final class Watchdog {
             String reason = lastError != null
                     ? lastError.getMessage()
                     : "a reply was slow, the process was paused, or maxHold is over";
+            hasRunOut = true;
             lose(lossBecause("it was not extended in time (" + reason + ")"));
         }
         // A new one each time: try-with-resources cannot suppress an exception with itself.
         return loss == null ? null : new LeaseLostException(loss.getMessage(), loss.getCause());
+    }
+
+    /** Whether the lease was lost at its deadline, rather than taken away before. */
+    synchronized boolean hasRunOut() {
+        return hasRunOut;
     }
 
     synchronized long remainingMs() {
@@ -171,6 +178,7 @@ final class Watchdog {
         renewAtMs = grant.ageMs() + RETRY_MS;
         leewayMs = RETRY_MS / 4;
         if (error instanceof LeaseLostException lost) {
+            poll(); // after a pause, the deadline has come first
             lose(lost);
         } else if (grant.endsWithService() && error.code().equals("unreachable")) {
             lose(lossBecause("it ends with the service (" + error.getMessage() + ")"));

@@ -1,0 +1,138 @@
+package fencepost;
+
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.function.Supplier;
+
+// # Design
+//
+// A lease that is taken inside a transaction of Spring may be meant to last until the commit, so only its release shows
+// a mistake. The work is done by then, so the release waits for the end of the transaction, as that of a row lock does.
+//
+// Locks that were taken one after the other thereby become nested. So the same lock is handed out again, and a wait
+// that could deadlock has a limit. Rejected: refusing every lease in a transaction, which stops correct programs.
+
+/** The locks that the threads of one client have closed, but keep until their transactions end. */
+final class KeptLocks {
+    private static final long DEADLOCK_TIMEOUT_MS = 10_000;
+
+    /** Null on a thread that keeps none. */
+    private final ThreadLocal<List<Hold>> kept = new ThreadLocal<>();
+
+    /** Takes locks that the thread doesn't have. */
+    interface Taking<L> {
+        L take(Options options) throws InterruptedException;
+    }
+
+    /** A {@link Lease} or {@link Several} that a transaction has taken. Only its thread changes it. */
+    final class Hold {
+        private final Thread thread = Thread.currentThread();
+        private final Object owner;
+        private final HeldLocks locks;
+        private final Options options;
+        private final Supplier<LeaseLostException> end;
+        private boolean isCompleting;
+        private boolean isKept;
+
+        private Hold(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
+            this.owner = owner;
+            this.locks = locks;
+            this.options = options;
+            this.end = end;
+        }
+
+        /** Call it in place of the release. Returns false if that is due now, also to report a loss. */
+        boolean keepsLocks() {
+            if (thread != Thread.currentThread() || isCompleting || isKept) {
+                return isKept && thread == Thread.currentThread();
+            }
+            locks.interrupt().postpone();
+            if (locks.poll() != null || locks.leases().get(0).isReleased()) {
+                return false;
+            }
+            if (kept.get() == null) {
+                kept.set(new ArrayList<>());
+            }
+            isKept = kept.get().add(this);
+            return true;
+        }
+
+        /** The next holder may have read the old rows. */
+        private void refuseCommitAfterLoss() {
+            LeaseLostException loss = isKept && !options.checksManually() ? locks.poll() : null;
+            if (loss != null) {
+                throw loss;
+            }
+        }
+
+        private void releaseIfKept() {
+            if (isKept) {
+                unlist();
+                LeaseLostException loss = end.get();
+                if (loss != null) {
+                    Lease.warnOfLoss(loss);
+                }
+            }
+        }
+
+        private void unlist() {
+            isKept = false;
+            kept.get().remove(this);
+            if (kept.get().isEmpty()) {
+                kept.remove();
+            }
+        }
+    }
+
+    /** Returns null unless these locks, which {@code owner} has just taken, must outlast the open transaction. */
+    Hold watch(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
+        Spring spring = TransactionCheck.findOpenTransaction(locks.names().get(0), options);
+        if (spring == null) {
+            return null;
+        }
+        Hold hold = new Hold(owner, locks, options, end);
+        spring.synchronize("beforeCommit", unused -> hold.refuseCommitAfterLoss());
+        spring.synchronize("beforeCompletion", unused -> hold.isCompleting = true);
+        spring.synchronize("afterCompletion", unused -> hold.releaseIfKept());
+        return hold;
+    }
+
+    /** Returns the {@code type} that this thread keeps for just these locks, which is then open again, or else null. */
+    <L> L reopen(Class<L> type, List<String> names, Options options) {
+        for (Hold hold : kept.get() == null ? List.<Hold>of() : kept.get()) {
+            boolean isSame = type.isInstance(hold.owner) && hold.locks.names().equals(names);
+            if (isSame && hold.options.coversModeOf(options) && !options.mayEndInTransaction()) {
+                hold.locks.check();
+                hold.unlist();
+                hold.locks.interrupt().resume();
+                return type.cast(hold.owner);
+            }
+        }
+        return null;
+    }
+
+    /** Takes further locks, which are sorted. Waits in ascending order cannot form a cycle, so only others are cut. */
+    <L> L take(List<String> names, Options options, Taking<L> taking) throws InterruptedException {
+        List<String> mine = kept.get() == null
+                ? List.of()
+                : kept.get().stream().flatMap(hold -> hold.locks.names().stream()).toList();
+        if (!Collections.disjoint(mine, names)) {
+            throw new InvalidRequestException("this thread keeps " + mine.stream().filter(names::contains).toList()
+                    + " until Spring's transaction ends, so this call would wait for itself; take the lock in the "
+                    + "same way each time, or add .inTransaction() to the Options of the earlier call");
+        }
+        String later = mine.stream().filter(name -> CanonicalJson.BY_BYTES.compare(name, names.get(0)) > 0)
+                .findFirst().orElse(null);
+        if (later == null || options.waitMs() <= DEADLOCK_TIMEOUT_MS) {
+            return taking.take(options);
+        }
+        try {
+            return taking.take(options.withWaitMs(DEADLOCK_TIMEOUT_MS));
+        } catch (BusyException busy) {
+            throw new BusyException(busy.lock() + " is still held after 10 s, which may be a deadlock, because this "
+                    + "thread keeps " + later + " until Spring's transaction ends; take a transaction's locks in the "
+                    + "order of their names, or together with several", busy.lock(), busy.holder().orElse(null));
+        }
+    }
+}

@@ -1,0 +1,96 @@
+package fencepost;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.google.gson.Gson;
+import com.google.gson.JsonArray;
+import com.google.gson.JsonElement;
+import com.google.gson.JsonObject;
+import com.google.gson.JsonPrimitive;
+import java.nio.ByteBuffer;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.Arrays;
+import java.util.HexFormat;
+import java.util.Optional;
+
+// # Design
+//
+// A store keeps only the digest of a payload, and hosts of 0.2.0 compare theirs with it. So for `once`, whatever 0.2.0
+// wrote in the same way at each retry is still written that way: bytes as a list of numbers, and most sets in their own
+// order. `transactionOnce` has no such past, and so uses the forms that all languages share.
+
+/** Gives a payload a form that is the same for each retry, on every host. */
+final class Payloads {
+    /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
+    private static final byte NOT_TEXT = (byte) 0xff;
+
+    private final Gson forService;
+    private final Gson forTable;
+
+    /** Null values are always written, as in the other languages. */
+    Payloads(Gson gson) {
+        Gson base = gson.newBuilder().serializeNulls().registerTypeAdapterFactory(new TimeAdapters()).create();
+        forService = base.newBuilder().registerTypeAdapterFactory(SortedSets.WHERE_ORDER_VARIES).create();
+        forTable = base.newBuilder().registerTypeAdapterFactory(SortedSets.ALL).create();
+    }
+
+    /** Returns the payload of {@code once}. */
+    JsonElement toJson(Object payload) {
+        JsonElement json = write(forService, payload);
+        if (payload instanceof byte[] bytes && json instanceof JsonArray && !Transport.fits(json)) {
+            JsonObject digest = new JsonObject();
+            digest.addProperty("sha256", HexFormat.of().formatHex(sha256(bytes)));
+            return asText(payload).filter(Transport::fits).orElse(digest);
+        }
+        return json;
+    }
+
+    /** A string and its bytes are the same payload, but an earlier call of {@code once} may have sent the other. */
+    Optional<JsonElement> otherForm(Object payload) {
+        Optional<JsonElement> other =
+                payload instanceof String text ? Optional.of(toJson(text.getBytes(UTF_8))) : asText(payload);
+        return other.filter(Transport::fits);
+    }
+
+    private static Optional<JsonElement> asText(Object payload) {
+        if (!(payload instanceof byte[] bytes)) {
+            return Optional.empty();
+        }
+        String text = new String(bytes, UTF_8);
+        return Arrays.equals(text.getBytes(UTF_8), bytes) ? Optional.of(new JsonPrimitive(text)) : Optional.empty();
+    }
+
+    /** Returns what the table of {@code transactionOnce} keeps of a payload. Both can be null. */
+    byte[] fingerprint(Object payload) {
+        if (payload == null || payload instanceof byte[]) {
+            return payload == null ? null : sha256((byte[]) payload);
+        }
+        JsonElement json = write(forTable, payload);
+        if (json instanceof JsonPrimitive text && text.isString()) {
+            return sha256(text.getAsString().getBytes(UTF_8));
+        }
+        byte[] canonical = CanonicalJson.of(json).getBytes(UTF_8);
+        return sha256(ByteBuffer.allocate(1 + canonical.length).put(NOT_TEXT).put(canonical).array());
+    }
+
+    static byte[] sha256(byte[] bytes) {
+        try {
+            return MessageDigest.getInstance("SHA-256").digest(bytes);
+        } catch (NoSuchAlgorithmException error) {
+            throw new AssertionError("every JVM has SHA-256", error);
+        }
+    }
+
+    private static JsonElement write(Gson gson, Object payload) {
+        try {
+            JsonElement json = gson.toJsonTree(payload);
+            if (json.isJsonNull()) {
+                throw new IllegalArgumentException("Gson writes null for an anonymous or local class");
+            }
+            return json;
+        } catch (RuntimeException | StackOverflowError error) {
+            throw new InvalidRequestException("the payload cannot be written as JSON; pass plain data: " + error);
+        }
+    }
+}

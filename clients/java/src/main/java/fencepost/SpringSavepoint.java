@@ -1,0 +1,116 @@
+package fencepost;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+
+/**
+ * What Spring remembers of a transaction beside the database: its callbacks, its entities, and whether it may commit. A
+ * rollback to a savepoint leaves all that as it is, so the commit would still publish the events of failed work, and
+ * write its entities.
+ */
+final class SpringSavepoint {
+    private static final String HOLDER = "transaction.support.ResourceHolderSupport";
+    private static final int ROLLED_BACK = 1;
+
+    /** Null if the transaction is not Spring's. */
+    private final Spring spring;
+    private final Object holder;
+    private final List<ManagedEntities> contexts = new ArrayList<>();
+    private List<?> callbacks;
+    private boolean wasRollbackOnly;
+
+    private SpringSavepoint(Spring spring, Object holder) {
+        this.spring = spring;
+        this.holder = holder;
+    }
+
+    /** Call it before the savepoint, since it sends the caller's own writes, which a failure must not undo. */
+    static SpringSavepoint of(Connection connection) {
+        Spring spring = Spring.findWithJdbc(connection);
+        Object holder = spring == null || !spring.isInTransaction() ? null : holderOf(spring, connection);
+        SpringSavepoint savepoint = new SpringSavepoint(holder == null ? null : spring, holder);
+        if (holder == null) {
+            return savepoint;
+        }
+        if (!spring.isOfTransaction(holder) || spring.hasTransactionEnded()) {
+            throw new InvalidRequestException("Spring has no transaction on this DataSource that is still to commit, "
+                    + "so the work has not run; begin one with the manager of this DataSource rather than JTA's, and "
+                    + "in a listener, with the propagation REQUIRES_NEW");
+        }
+
+        for (Object resource : spring.resources()) {
+            if (EntityManagers.isHolder(resource)) {
+                ManagedEntities.of(spring, resource).ifPresent(savepoint.contexts::add);
+            }
+        }
+        savepoint.callbacks = spring.synchronizations();
+        savepoint.wasRollbackOnly = (Boolean) spring.call(HOLDER, holder, "isRollbackOnly");
+        return savepoint;
+    }
+
+    /** Sends the writes that the work has left to an ORM, so that their errors count as those of the work. */
+    void flush() {
+        contexts.forEach(ManagedEntities::flush);
+    }
+
+    /** {@code toSavepoint} rolls the database back. */
+    void rollBack(Transaction.Statements toSavepoint) throws SQLException, InterruptedException {
+        if (spring == null) {
+            toSavepoint.run();
+            return;
+        }
+        // Until everything is undone, nothing may commit.
+        spring.call(HOLDER, holder, "setRollbackOnly");
+        try {
+            toSavepoint.run();
+            for (ManagedEntities context : contexts) {
+                context.restore(toSavepoint);
+            }
+            dropCallbacksOfWork();
+            // A @Transactional method in the work has set this too. Spring's own nested transactions reset it.
+            Spring.field(spring.type(HOLDER), "rollbackOnly").setBoolean(holder, wasRollbackOnly);
+        } catch (ReflectiveOperationException error) {
+            contexts.forEach(ManagedEntities::forbidCommit);
+            throw Spring.unusable(error);
+        } catch (SQLException | RuntimeException error) {
+            contexts.forEach(ManagedEntities::forbidCommit);
+            throw error;
+        }
+    }
+
+    /** The work's callbacks only learn of a rollback, when the transaction ends. */
+    private void dropCallbacksOfWork() throws NoSuchMethodException {
+        List<?> all = spring.synchronizations();
+        spring.call(Spring.THREAD, null, "clearSynchronization");
+        spring.call(Spring.THREAD, null, "initSynchronization");
+        for (Object callback : all) {
+            if (callbacks.stream().anyMatch(earlier -> earlier == callback) || keepsResource(callback)) {
+                spring.call(Spring.THREAD, null, "registerSynchronization", callback);
+            } else {
+                spring.synchronize("afterCompletion",
+                        unused -> spring.call(Spring.SYNCHRONIZATION, callback, "afterCompletion", ROLLED_BACK));
+            }
+        }
+    }
+
+    /** Such a callback has to implement {@code suspend}. The rest of the transaction goes on using its resource. */
+    private static boolean keepsResource(Object callback) throws NoSuchMethodException {
+        Class<?> implementer = callback.getClass().getMethod("suspend").getDeclaringClass();
+        return !implementer.getSimpleName().matches("TransactionSynchronization(Adapter)?");
+    }
+
+    /** Returns null unless Spring has bound this connection to the thread. */
+    private static Object holderOf(Spring spring, Connection connection) {
+        for (Object resource : spring.resources()) {
+            if (spring.type(Spring.CONNECTION_HOLDER).isInstance(resource)
+                    && spring.call(Spring.CONNECTION_HOLDER, resource, "getConnectionHandle") != null
+                    && spring.call(Spring.CONNECTION_HOLDER, resource, "getConnection") instanceof Connection bound
+                    && Jdbc.identityOf(bound) == Jdbc.identityOf(connection)) {
+                return resource;
+            }
+        }
+        return null;
+    }
+}

@@ -1,0 +1,57 @@
+import com.fasterxml.jackson.annotation.JsonProperty;
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.ObjectMapper;
+import com.fasterxml.jackson.databind.annotation.JsonDeserialize;
+import fencepost.Fencepost;
+import fencepost.InvalidRequestException;
+import fencepost.Options;
+import fencepost.ResultType;
+import java.math.BigDecimal;
+import java.time.DayOfWeek;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.UUID;
+
+/** Checks the results of {@code once} with the program's ObjectMapper. */
+final class JacksonChecks {
+    record Paid(@JsonProperty("sum_eur") BigDecimal sum) implements Charge {}
+
+    record Declined(String reason) implements Charge {}
+
+    interface Note {}
+
+    record Text(String text, int size) implements Note {}
+
+    record Order(UUID id, DayOfWeek day, Set<Charge> payments, @JsonDeserialize(as = Text.class) Note note) {}
+
+    record Unreadable(int id, Map<String, List<Note>> notes) {}
+
+    private JacksonChecks() {}
+
+    public static void main(String[] args) throws Exception {
+        ObjectMapper mapper = new ObjectMapper();
+        Fencepost locks = Fencepost.builder("memory:results").jackson(mapper).open();
+        Paid paid = new Paid(new BigDecimal("12.50"));
+        Set<Charge> both = Set.of(paid, new Declined("no funds"));
+        ResultChecks.expectSame(locks, Charge.class, paid);
+        ResultChecks.expectSame(locks, new ResultType<List<Charge>>() {}, List.copyOf(both));
+        ResultChecks.expectSame(locks, Order.class,
+                new Order(UUID.randomUUID(), DayOfWeek.MONDAY, both, new Text("thanks", 1)));
+        ResultChecks.expectSame(locks, JsonNode.class, mapper.readTree("{\"a\": [1, null]}"));
+        ResultChecks.expectSame(locks, long.class, 7L);
+        ResultChecks.expectSame(locks, Void.class, null);
+        ResultChecks.expectSame(locks, String.class, null);
+
+        // A host without Jackson finds Jackson's text, under the same payload.
+        Options options = Options.tryOnce().payload(paid);
+        locks.once("key", Charge.class, options, lease -> paid);
+        Object stored = Fencepost.open("memory:results").once("key", Object.class, options, lease -> null);
+        Check.equal(stored, Map.of("kind", "paid", "sum_eur", paid.sum()));
+
+        for (Class<?> type : List.of(Note.class, Unreadable.class, Payment.class, List.class)) {
+            ResultChecks.expectRefused(locks, type);
+        }
+        Check.fails(InvalidRequestException.class, () -> Fencepost.builder("memory:results").jackson("text").open());
+    }
+}

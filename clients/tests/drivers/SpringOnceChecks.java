@@ -1,0 +1,214 @@
+import fencepost.Fencepost;
+import fencepost.InvalidRequestException;
+import fencepost.OnceKeys;
+import fencepost.Options;
+import fencepost.SpringTransactions;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Map;
+import javax.sql.DataSource;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.jdbc.datasource.DataSourceTransactionManager;
+import org.springframework.orm.jpa.vendor.EclipseLinkJpaVendorAdapter;
+import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.support.TransactionSynchronizationAdapter;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/** What transactionOnce does with the callbacks and entities of Spring's transactions. */
+final class SpringOnceChecks extends OrmChecks {
+    private static final Options NOW = Options.tryOnce();
+
+    private final OnceKeys keys = new OnceKeys();
+    private final JdbcTemplate db = new JdbcTemplate(pool);
+
+    private SpringOnceChecks(Fencepost locks) {
+        super(locks);
+        Shop.send("CREATE TABLE ledger (entry int); CREATE TABLE accounts (id bigint PRIMARY KEY, balance int "
+                + "CHECK (balance >= 0)); INSERT INTO accounts VALUES (1, 100), (2, 100), (3, 100)");
+        Callbacks.unchecked(() -> keys.createOnceTable(pool));
+        manager = new DataSourceTransactionManager(pool);
+    }
+
+    public static void main(String[] args) throws ReflectiveOperationException {
+        Check.runMethod(SpringOnceChecks::new, args);
+    }
+
+    void callbacks() {
+        List<String> events = new ArrayList<>();
+        inTransaction(() -> {
+            listen("caller", events);
+            write(1);
+            fail("a", () -> {
+                listen("failed", events);
+                inTransaction(() -> write(2 / write(0))); // a joined method that fails dooms its transaction
+            });
+            call("a", () -> {
+                listen("done", events);
+                write(3);
+            });
+        });
+        Check.equal(TransactionOnceChecks.entries(), "1 3");
+        Check.equal(events, List.of("caller committed", "done committed", "caller 0", "failed 1", "done 0"));
+    }
+
+    void wrongTransactions() {
+        Check.Step call = () -> call("a", () -> write(1));
+        Check.fails(InvalidRequestException.class, call);
+        Callbacks.afterCommitOf(transactions(), () -> Check.fails(InvalidRequestException.class, call));
+
+        // Nobody would commit this pool's connection.
+        var manual = Shop.pool(Shop.URL, 1);
+        manual.setAutoCommit(false);
+        inTransaction(() -> Check.fails(InvalidRequestException.class,
+                () -> keys.transactionOnce(manual, "a", int.class, NOW, own -> write(1))));
+
+        TransactionTemplate brief = transactions();
+        brief.setTimeout(1);
+        brief.executeWithoutResult(open -> Check.fails(TransactionTimedOutException.class, () -> call("a", () -> {
+            write(1);
+            Thread.sleep(1500);
+        })));
+        Check.equal(TransactionOnceChecks.entries(), "");
+    }
+
+    void hibernate() throws Exception {
+        useHibernate();
+        undoEntities();
+    }
+
+    /** Its second-level cache is on. */
+    void eclipseLink() throws Exception {
+        useJpa(new EclipseLinkJpaVendorAdapter(), Map.of("eclipselink.weaving", "false"));
+        undoEntities();
+    }
+
+    void insideFenced() throws Exception {
+        useHibernate();
+        for (int attempt = 0; attempt < 3; attempt++) {
+            int divisor = attempt;
+            Check.Step call = () -> Check.equal(1, locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)),
+                    Shop.WAIT, own -> {
+                        int total = keys.transactionOnce(own, "a", int.class, NOW,
+                                same -> ++entities.find(Order.class, 1L).total);
+                        return total + 0 / divisor;
+                    }));
+            if (attempt == 0) {
+                Check.fails(ArithmeticException.class, call);
+            } else {
+                call.run();
+            }
+        }
+        Check.equal(Shop.total(1), 1);
+    }
+
+    /** The other database is on the same server, which Spring cannot know. */
+    void fencedOnAnotherPool() throws Exception {
+        for (boolean isAutoCommit : List.of(true, false)) {
+            var other = Shop.pool(Shop.URL, 2);
+            other.setAutoCommit(isAutoCommit);
+            inTransaction(() -> {
+                write(1);
+                addOneThrough(other);
+                new JdbcTemplate(other).execute("SELECT 1"); // Spring now keeps a connection of that pool too
+                addOneThrough(other);
+                Check.fails(InvalidRequestException.class, () -> addOneThrough(pool));
+                write(2);
+            });
+            useHibernate();
+        }
+        Check.equal(TransactionOnceChecks.entries() + ", " + Shop.total(1), "1 1 2 2, 4");
+    }
+
+    private void undoEntities() {
+        inTransaction(() -> {
+            Jpa.Account own = entities.find(Jpa.Account.class, 1L);
+            own.balance = 90; // not flushed yet
+            List<Jpa.Account> loaded = new ArrayList<>();
+            fail("a", () -> {
+                own.balance = 0;
+                entities.persist(account(4));
+                loaded.add(entities.find(Jpa.Account.class, 2L));
+                entities.flush();
+                loaded.get(0).balance = 0;
+                entities.persist(account(5));
+                entities.remove(entities.find(Jpa.Account.class, 3L));
+            });
+            Check.equal(List.of(own.balance, loaded.get(0).balance), List.of(90, 100));
+            own.balance--;
+            loaded.get(0).balance--;
+            call("a", () -> entities.persist(account(6)));
+            call("a", () -> entities.persist(account(7)));
+        });
+        String expected = "1=89 2=99 3=100 6=0";
+        Check.equal(balances(), expected);
+        Check.equal(entities.find(Jpa.Account.class, 4L), null);
+        Check.equal(entities.find(Jpa.Account.class, 3L).balance, 100);
+
+        // Neither of these can be undone alone, so nothing commits.
+        Check.fails(RuntimeException.class, () -> inTransaction(() -> {
+            Jpa.Account own = entities.find(Jpa.Account.class, 1L);
+            fail("b", () -> entities.remove(own));
+            own.balance = 1;
+        }));
+        Check.fails(RuntimeException.class, () -> inTransaction(() -> {
+            write(1);
+            Check.Step overdraw = () -> entities.find(Jpa.Account.class, 1L).balance = -1;
+            Check.fails(RuntimeException.class, () -> call("b", overdraw));
+        }));
+        Check.equal(balances() + TransactionOnceChecks.entries(), expected);
+        Check.equal(Shop.send("SELECT string_agg(key, ' ') FROM fencepost_requests"), "a");
+    }
+
+    private void call(String key, Check.Step work) throws Exception {
+        keys.transactionOnce(pool, key, Void.class, NOW, own -> {
+            work.run();
+            return null;
+        });
+    }
+
+    private void fail(String key, Check.Step work) {
+        Check.fails(ArithmeticException.class, () -> call(key, () -> {
+            work.run();
+            throw new ArithmeticException();
+        }));
+    }
+
+    private void addOneThrough(DataSource other) throws Exception {
+        locks.fenced(other, List.of(Shop.order(1)), Shop.WAIT,
+                own -> new JdbcTemplate(other).update("UPDATE orders SET total = total + 1 WHERE id = 1"));
+    }
+
+    private static void listen(String name, List<String> events) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
+            @Override
+            public void afterCommit() {
+                events.add(name + " committed");
+            }
+
+            @Override
+            public void afterCompletion(int status) {
+                events.add(name + " " + status);
+            }
+        });
+    }
+
+    /** Returns the entry. */
+    private int write(int entry) {
+        db.update("INSERT INTO ledger VALUES (?)", entry);
+        return entry;
+    }
+
+    private void inTransaction(Check.Step work) {
+        transactions().executeWithoutResult(open -> Callbacks.unchecked(work));
+    }
+
+    private static Jpa.Account account(long id) {
+        Jpa.Account account = new Jpa.Account();
+        account.id = id;
+        return account;
+    }
+
+    private static String balances() {
+        return Shop.send("SELECT string_agg(id || '=' || balance, ' ' ORDER BY id) FROM accounts");
+    }
+}

@@ -80,14 +80,25 @@ class Request:
                 f"{dialect} has no named locks that end with a transaction; use PostgreSQL, or `locks.lock`{for_tests}"
             )
         listed = [names] if isinstance(names, str) else names
-        self._names = {_native.advisory_key(namespace, name): name for name in listed}
-        if not 0 < len(self._names) <= _MAX_NAMES:
-            raise Invalid(f"the call has {len(self._names)} names; pass 1 to {_MAX_NAMES}")
+        self._names: dict[int, str] = {}
+        for name in listed:
+            self._names[_native.advisory_key(namespace, name)] = name
+            if len(self._names) > _MAX_NAMES:
+                raise Invalid(f"the call has too many names; pass 1 to {_MAX_NAMES}")
+        if not self._names:
+            raise Invalid(f"the call has no names; pass 1 to {_MAX_NAMES}")
         # All callers use one order, so that two calls do not deadlock.
         self._keys = sorted(self._names)
         self._wait = None if wait is None else _native.seconds(wait)
         self._deadline = Deadline(self._wait)
         self._is_first = True
+
+    @classmethod
+    def of_key(cls, key: int, name: str, wait: Span | None) -> Request:
+        """Return a request for the advisory lock with this key."""
+        request = cls("postgresql", name, wait, None)
+        request._names, request._keys = {key: name}, [key]
+        return request
 
     def acquire(self, connection: Any) -> None:
         """Take the locks on a blocking connection of psycopg or psycopg2."""
@@ -133,7 +144,8 @@ class Request:
                         await connection.execute(sql, *values or ())
                     answer = await connection.fetchval(last.sql, *last.values or ())
                 else:
-                    answer = await _in_one_request(connection, [*earlier, last])
+                    texts = [sql for sql, _ in (*earlier, last)]
+                    answer = str((await _drivers.send_async(connection, texts, last.values))[0][0])
                 self._handle_answer(connection, answer)
 
     def _next_statements(self, connection: Any, turn: Turn, style: Style, *, may_wait: bool) -> list[Statement]:
@@ -181,21 +193,6 @@ class Request:
         elif answer != "denied" and self._deadline.has_passed():
             name = next(iter(self._names.values())) if answer == "later" else self._names[int(answer)]
             raise Busy(f"another transaction holds {name}; this call has taken no lock; try again later", lock=name)
-
-
-async def _in_one_request(connection: Any, statements: Sequence[Statement]) -> str:
-    """Run statements on psycopg's `AsyncConnection`, so that another task's ROLLBACK cannot come between them."""
-    async with connection.cursor(row_factory=lambda _: tuple) as cursor:
-        if _drivers.is_in_pipeline(connection):
-            async with connection.pipeline():  # its end waits for the replies
-                for sql, values in statements:
-                    await cursor.execute(sql, values, prepare=None if values else False)
-        else:
-            values = statements[0].values
-            await cursor.execute("; ".join(sql for sql, _ in statements), values, prepare=None if values else False)
-        while cursor.nextset():
-            pass
-        return str((await cursor.fetchone())[0])
 
 
 @functools.lru_cache(32)

@@ -13,15 +13,15 @@ from fencepost import _django_connections, _native
 from fencepost._atomic_blocks import hear_from_sync_caller
 from fencepost._callers import current_caller
 from fencepost._calls import run_async as run
-from fencepost._decorators import NameFrom, Naming, is_success, working_under
+from fencepost._decorators import NameFrom, Naming, awaited, finished, working_under
 from fencepost._failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._leases import BaseLock, logger, logging_errors
 from fencepost._options import Span, options
 from fencepost._requests import BaseLocks, Request
-from fencepost._scheduled import Ending, Expressions, Scheduled, Zone
+from fencepost._scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._stopping import Stopper
 from fencepost._tasks import cancellations, until_ended
-from fencepost.errors import Error
+from fencepost.errors import Error, _is_late_refusal
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -85,13 +85,14 @@ class Jobs(BaseLocks[Request]):
             await hear_from_sync_caller()
             native, attempt = await run(job.begin(self._client, title))
             if not job.is_due(title, native, attempt):
+                naming.check_skip()
                 return None
             async with await self._lease_for(job, title, native, attempt) as lease:
                 try:
                     with job.running(title, attempt):
                         result = await until_lost(lease, functools.partial(function, *args, **given))
                 except BaseException as error:
-                    await run(attempt.finish(succeeded=is_success(error)))
+                    await run(finish_raised(attempt, error))
                     raise
                 # A function that returns after a cancellation may have left work undone. Before 3.13, a task
                 # group with a failed child also leaves a cancellation behind, so the count proves nothing.
@@ -101,7 +102,7 @@ class Jobs(BaseLocks[Request]):
                 await run(ending.record(attempt))
                 return result
 
-        return naming.note(self._client, run_if_due)
+        return naming.note_job(self._client, run_if_due)
 
     async def schedule(
         self,
@@ -151,7 +152,8 @@ class Jobs(BaseLocks[Request]):
                         except asyncio.CancelledError:
                             ending.is_stopping = True
                             raise
-                        except BaseException:
+                        except BaseException as error:
+                            ending.is_refused = _is_late_refusal(error)
                             ending.has_returned = False  # the work may have swallowed the cancellation at `max_hold`
                             raise
                         finally:
@@ -196,7 +198,7 @@ class Jobs(BaseLocks[Request]):
             request._refuse_mistakes()
             while True:
                 native = await _acquire(request._begin, failures)
-                with failures.reporting():
+                with failures.reporting(is_term=True):
                     async with self._lease(native, request, current_caller()) as lease:
                         with _django_connections.closing_broken():
                             await lease.run(_call(work, lease))
@@ -252,9 +254,10 @@ async def _call(work: Callable[[Lease], Awaitable[object]], lease: Lease) -> Non
         pending = work(lease)
         # A plain function has done its work by now, so it must not count as failed.
         if not inspect.isawaitable(pending):
+            finished(work, pending)
             return
         try:
-            await pending
+            await awaited(pending)
         except asyncio.CancelledError as error:
             # The work has awaited a cancelled task of its own. That must not end the loop.
             task = asyncio.current_task()
@@ -268,7 +271,7 @@ async def until_lost(lease: Lease, work: Callable[[], Awaitable[Result]]) -> Res
     stopper = lease._stopper = Stopper(lease)
     try:
         with working_under(lease):
-            result = await work()
+            result = await awaited(work())
     except BaseException as error:
         if stopped := stopper.end(error):
             raise stopped from None

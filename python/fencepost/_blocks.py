@@ -27,6 +27,7 @@ from fencepost._outcomes import commit_unknown, is_lost_reply
 from fencepost._postgres_steps import PostgresSteps
 from fencepost._steps import REPEAT, Doubt, Part, Steps
 from fencepost._tables import Database, failed_transaction
+from fencepost._transactions import uncommitted_work
 from fencepost.errors import Error, Invalid, Lost, Stale
 from fencepost.states import LockState
 
@@ -219,7 +220,8 @@ class Block:
         """Turn the database's rejections into our errors. `is_row_gone` recognizes an ORM's error for a deleted row."""
         self.check_leases()
         try:
-            yield
+            with uncommitted_work(lambda: not self.is_checked):
+                yield
         except Error as error:
             if error is self._failure and self.has_committed and not error.applied:
                 raise self.fail(error) from error

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import sys
 import threading
-from collections.abc import Awaitable, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Iterator, Sequence
+from types import FrameType
 from typing import Any, Literal, NamedTuple, TypeVar
 from weakref import WeakKeyDictionary, ref
 
-from fencepost import _native
+from fencepost import _native, _scoped_sessions
 
 Result = TypeVar("Result")
+
+_POOLS = {"anyio._backends._asyncio", "asgiref.current_thread_executor", "concurrent.futures.thread"}
 
 
 class Share(NamedTuple):
@@ -41,6 +46,8 @@ class Caller:
 
     def __init__(self) -> None:
         self.holds: dict[str, list[ref[Any]]] = {}
+        self.shares: dict[str, Counter[Share]] = {}
+        """The shares of those holds. They show that a request cannot hang without a look at each hold."""
         self._owners: WeakKeyDictionary[_native.Client, _native.Reentrant] | None = None
 
     def reentrant(self, client: _native.Client) -> _native.Reentrant:
@@ -59,7 +66,7 @@ class Caller:
 
     async def _adopt(self, work: Awaitable[Result]) -> Result:
         _callers[running()] = self
-        return await work
+        return await _scoped_sessions.closing(work)
 
 
 _callers: WeakKeyDictionary[object, Caller] = WeakKeyDictionary()
@@ -83,8 +90,8 @@ def callers_of_this_loop() -> set[Caller]:
 
 
 def has_ended(runner: Any) -> bool:
-    """Return whether a task, greenlet or thread that `running` has returned is over."""
-    if asyncio.isfuture(runner):
+    """Return whether a result of `running` or `pool_job` is over."""
+    if asyncio.isfuture(runner) or isinstance(runner, concurrent.futures.Future):
         return runner.done()
     return not runner.is_alive() if isinstance(runner, threading.Thread) else bool(runner.dead)
 
@@ -99,3 +106,22 @@ def running() -> object:
     if current_greenlet and current_greenlet().parent is not None:
         return current_greenlet()
     return threading.current_thread()
+
+
+def pool_job() -> Any:
+    """Return the future of the call that this thread runs for a pool, or None. The thread itself outlives the call."""
+    if not isinstance(running(), threading.Thread):
+        return None
+    for frame in stack(sys._getframe()):
+        if frame.f_globals.get("__name__") in _POOLS:
+            job = frame.f_locals.get("future") or getattr(frame.f_locals.get("self"), "future", None)
+            if job is not None:
+                return job
+    return None
+
+
+def stack(frame: FrameType | None) -> Iterator[FrameType]:
+    """Yield the frame and its callers."""
+    while frame:
+        yield frame
+        frame = frame.f_back

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+from contextvars import Context
 from typing import Any
 from weakref import WeakKeyDictionary, ref
 
@@ -68,7 +69,8 @@ class _Replies:
         self._expected: dict[int, tuple[_native.Ticket, asyncio.Future[Any]]] = {}
         # The results of tasks that have not woken yet. A result that is stored in a future would outlive the loop.
         self._results: dict[int, Any] = {}
-        _os.add_reader(loop, self._mailbox.fileno(), _Reader(self))
+        # The loop would keep the first caller's context variables, such as its session, for as long as it runs.
+        Context().run(_os.add_reader, loop, self._mailbox.fileno(), _Reader(self))
 
     async def run(self, call: _native.Call) -> Any:
         started = self._mailbox.start(call)

@@ -1,4 +1,4 @@
-"""The errors of PostgreSQL and MySQL that `fenced` understands: SQLSTATEs of the first, and numbers of the second."""
+"""The errors of PostgreSQL and MySQL that we understand: SQLSTATEs of the first, and numbers of the second."""
 
 from __future__ import annotations
 
@@ -14,6 +14,10 @@ NOT_STRICT = "FP014"
 INVALID_CALL = "FP015"
 BUSY = "FP017"
 UNKNOWN_FUNCTION = "42883"
+UNKNOWN_TABLE = "42P01"
+UNKNOWN_SCHEMA = "3F000"
+UNKNOWN_SAVEPOINT = "3B001"
+NO_TRANSACTION = "25P01"
 IN_FAILED_TRANSACTION = "25P02"
 # The server refuses a row that has changed since the snapshot, before any trigger runs.
 CHANGED_SINCE_SNAPSHOT = ("40001", 1020)
@@ -28,7 +32,8 @@ def has_code(error: BaseException, *codes: str | int) -> bool:
     """Return whether the error has one of these codes."""
     # SQLAlchemy and Django raise their own exceptions from the driver's. Most drivers for MySQL drop the SQLSTATE.
     for each in filter(None, (error, error.__cause__)):
-        found = (getattr(each, "sqlstate", None), getattr(each, "pgcode", None), *each.args[:1])
+        found: tuple[object, ...] = (getattr(each, "sqlstate", None), getattr(each, "pgcode", None), *each.args[:1])
+        found += tuple(fields.get("C") for fields in each.args[:1] if isinstance(fields, dict))  # pg8000
         if any(isinstance(code, (str, int)) and code in codes for code in found):
             return True
     return False

@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import inspect
 import re
 import string
 import sys
-from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Sequence
 from contextvars import ContextVar
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Union, overload
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Union, cast, overload
 
 from fencepost import _native
 from fencepost._leases import BaseLease
 from fencepost._options import Span
+from fencepost._results import is_observable
+from fencepost._subjects import Subject, has_subject
 from fencepost.errors import Invalid
 
 if TYPE_CHECKING:
@@ -30,6 +33,7 @@ NameFrom = Union[str, Callable[..., str], None]
 _MAIN = ("__main__", "__mp_main__")  # a spawned child of multiprocessing runs the script under the second name
 _MANAGERS = (contextlib.AbstractContextManager, contextlib.AbstractAsyncContextManager)
 _lease: ContextVar[BaseLease] = ContextVar("fencepost.lease")
+_refuse_skip: ContextVar[Callable[[], None]] = ContextVar("fencepost.skip")
 
 
 class OncePer(Protocol):
@@ -88,6 +92,8 @@ class Naming:
 
     def __init__(self, function: Callable[..., object], name: str | None, name_from: NameFrom) -> None:
         _check_function(function)
+        self._function = function
+        self._same_tick: float | None = None
         self.of_call: Callable[..., str]
         self._source = name if name_from is None else name_from
         self.is_fixed = name_from is None or (isinstance(name_from, str) and not _fields(name_from))
@@ -102,9 +108,14 @@ class Naming:
             _check_no_template(fixed, function)
 
     @classmethod
-    def of_job(cls, function: Callable[..., object], name: str | None, name_from: NameFrom) -> Naming:
-        """Name the calls of `once_per` or `on_schedule`, which skip a call if another has run under the same name."""
+    def of_job(cls, function: Callable[..., object], name: str | None, name_from: NameFrom, same_tick: float) -> Naming:
+        """Name the calls of `once_per` or `on_schedule`, which skip a call if another has run under the same name.
+
+        A timer's calls for one tick are less than `same_tick` seconds apart.
+        """
         naming = cls(function, name, name_from)
+        if name is None and name_from is None and (_parameters(function) or has_subject(function)):
+            naming._same_tick = same_tick
         parameters = [each for each in _parameters(function) if each not in ("self", "cls")]
         if parameters and name is None and name_from is None:
             own = naming.of_call()
@@ -113,6 +124,38 @@ class Naming:
                 f'each value, pass `name_from="{own}/{{{parameters[0]}}}"`, and to run it once for all, `name="{own}"`'
             )
         return naming
+
+    def note_job(self, client: _native.Client, wrapper: Wrapper) -> Wrapper:
+        """Like `note`. If the job has no name, also track its calls, so that `check_skip` knows whom they are for."""
+        same_tick, job = self._same_tick, cast("Callable[..., Any]", wrapper)
+        if same_tick is None:
+            return self.note(client, wrapper)
+
+        @contextlib.contextmanager
+        def calling(arguments: Sequence[object]) -> Iterator[None]:
+            with Subject(self.of_call(), self._function, arguments).calling(client, same_tick) as refuse_skip:
+                before = _refuse_skip.set(refuse_skip)
+                try:
+                    yield
+                finally:
+                    with contextlib.suppress(ValueError):  # as in `working_under`
+                        _refuse_skip.reset(before)
+
+        def tracked(*args: object, **given: object) -> object:
+            with calling(args):
+                return job(*args, **given)
+
+        async def tracked_async(*args: object, **given: object) -> object:
+            with calling(args):
+                return await job(*args, **given)
+
+        chosen = tracked_async if inspect.iscoroutinefunction(job) else tracked
+        return self.note(client, cast("Wrapper", functools.wraps(job)(chosen)))
+
+    def check_skip(self) -> None:
+        """Raise if this call is not due only because a call for another object has used its turn."""
+        if self._same_tick is not None:
+            _refuse_skip.get()()
 
     def note(self, client: _native.Client, wrapper: Wrapper) -> Wrapper:
         """Note the lock on the decorated function. Raise `Invalid` if an inner decorator takes the same one."""
@@ -226,14 +269,24 @@ def finished(function: Callable[..., object], result: Result) -> Result:
         is_pending = inspect.isawaitable(result)
     else:
         is_pending = inspect.iscoroutine(result) or inspect.isasyncgen(result)
-    if is_pending:
+    if is_pending or is_observable(result):
         if inspect.iscoroutine(result):
             result.close()
         raise Invalid(
-            f"{name_of(function)} returns a coroutine or generator, which would run without the lock; "
+            f"{name_of(function)} returns a coroutine, a generator or an Observable, which would run without the lock; "
             "take the lock in its body"
         )
     return result
+
+
+async def awaited(work: Awaitable[Result]) -> Result:
+    """Await the work, and also a coroutine that it returns, which would otherwise count as done without having run."""
+    result: Any = await work
+    while inspect.iscoroutine(result):
+        result = await result
+    if is_observable(result):
+        raise Invalid("the work returns an Observable, which would run without the lock; await it there")
+    return cast("Result", result)
 
 
 def name_of(function: Callable[..., object]) -> str:

@@ -111,5 +111,22 @@ def send(connection: Any, statements: Sequence[str], values: Sequence[object] | 
         return () if cursor.rownumber is None else list(cursor.fetchall())
 
 
+async def send_async(
+    connection: Any, statements: Sequence[str], values: Sequence[object] | None = None
+) -> Sequence[Sequence[Any]]:
+    """The same for psycopg's `AsyncConnection`. Another task's ROLLBACK cannot come between the statements."""
+    prepare = None if values else False
+    async with connection.cursor(row_factory=lambda _: tuple) as cursor:
+        if is_in_pipeline(connection):
+            async with connection.pipeline():  # its end waits for the replies
+                for statement in statements:
+                    await cursor.execute(statement, values, prepare=prepare)
+        else:
+            await cursor.execute("; ".join(statements), values, prepare=prepare)
+        while cursor.nextset():
+            pass
+        return () if cursor.rownumber is None else list(await cursor.fetchall())
+
+
 def _is_of_libpq(connection: Any) -> bool:
     return hasattr(getattr(connection, "info", None), "transaction_status")

@@ -39,12 +39,14 @@ class Failures:
         self._is_in_outage = True
 
     @contextlib.contextmanager
-    def reporting(self) -> Iterator[None]:
-        """Report an exception of the work, instead of raising it."""
+    def reporting(self, *, is_term: bool = False) -> Iterator[None]:
+        """Report an exception of the work, instead of raising it. A leader's finished work must not begin again."""
         self._is_in_outage = False
         try:
             yield
         except Exception as error:
+            if is_term and isinstance(error, Invalid) and error._is_after_work and error.lock == self._name:
+                raise
             self._report(error)
         except SystemExit as request:
             # It would end another thread without a word, and the job with it.

@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-from collections.abc import Iterator, Sequence
+from collections import Counter
+from collections.abc import Sequence
 from contextvars import ContextVar
 from types import FrameType
 from weakref import ref
 
 from fencepost import _native
-from fencepost._callers import EXCLUSIVE, Caller, Share, callers_of_this_loop, current_caller
+from fencepost._callers import EXCLUSIVE, Caller, Share, callers_of_this_loop, current_caller, stack
 from fencepost._warnings import warn
 from fencepost.errors import Invalid
 
@@ -45,6 +46,8 @@ class Hold:
         self._is_in_use = True
         for name in names:
             caller.holds.setdefault(name, []).append(self._ref)
+            if not share.is_for_one:
+                caller.shares.setdefault(name, Counter())[share] += 1
 
     def _lasts(self) -> bool:
         """Return whether nothing but the program will end this hold."""
@@ -62,7 +65,7 @@ class Hold:
         # for one request and then serve another, which only the stack shows.
         if self._caller is not current_caller() or self._ref not in _blocks.get():
             return False
-        return self._frame is None or self._frame in _stack(inspect.currentframe())
+        return self._frame is None or self._frame in stack(inspect.currentframe())
 
     def _give_up(self) -> None:
         """Note that the program has ended this hold."""
@@ -72,8 +75,11 @@ class Hold:
             holds = self._caller.holds.get(name, [])
             if self._ref in holds:
                 holds.remove(self._ref)
+            if self._share in (shares := self._caller.shares.get(name, Counter())):
+                shares[self._share] -= 1
             if not holds:
                 self._caller.holds.pop(name, None)
+                self._caller.shares.pop(name, None)
 
     def __del__(self) -> None:
         if self._is_in_use:
@@ -83,7 +89,7 @@ class Hold:
 def entering_frames(frame: FrameType | None) -> list[FrameType]:
     """Return the frames from an `__enter__` method, through any wrappers, up to the function that has the block."""
     frames = []
-    for each in _stack(frame):
+    for each in stack(frame):
         frames.append(each)
         is_context_manager = is_generator(each) and each.f_back and each.f_back.f_code.co_name in _ENTERING
         if not (each.f_code.co_name in _ENTERING or is_context_manager):
@@ -98,7 +104,11 @@ def is_generator(frame: FrameType) -> bool:
 
 def refuse_deadlock(client: _native.Client, name: str, share: Share, advice: str) -> None:
     """Raise if a wait for this lock without a limit is certain to hang, and warn if it probably will."""
-    own = holds_of(current_caller(), client, name)
+    caller = current_caller()
+    if name not in caller.holds:
+        return
+    # Among many permits or readers that leave room for one more, only an enclosing reader matters.
+    own = holds_of(caller, client, name, _blocks.get() if _has_room(caller, name, share) else None)
     if not own:
         return
     enclosing = [hold for hold in own if hold._encloses_running_code()]
@@ -127,10 +137,18 @@ def refuse_blocked_holder(client: _native.Client, name: str, share: Share) -> No
         )
 
 
-def holds_of(caller: Caller, client: _native.Client, name: str) -> list[Hold]:
-    """Return the caller's lasting holds of a lock in the store of `client`."""
-    holds = (each() for each in caller.holds.get(name, [])[:])
-    return [hold for hold in holds if hold and hold._client.has_same_store(client) and hold._lasts()]
+def holds_of(caller: Caller, client: _native.Client, name: str, among: Sequence[ref[Hold]] | None = None) -> list[Hold]:
+    """Return the caller's lasting holds of a lock in the store of `client`, or only those `among` the given ones."""
+    holds = list(filter(None, (each() for each in (caller.holds.get(name, [])[:] if among is None else among))))
+    if among is not None:
+        holds = [hold for hold in holds if hold._is_in_use and hold._caller is caller and name in hold._names]
+    return [hold for hold in holds if hold._client.has_same_store(client) and hold._lasts()]
+
+
+def _has_room(caller: Caller, name: str, share: Share) -> bool:
+    counts = list(caller.shares.get(name, Counter()).items())
+    totals = [each._replace(permits=each.permits * count) for each, count in counts]
+    return sum(count for _, count in counts) == len(caller.holds.get(name, ())) and not share.is_blocked_by(totals)
 
 
 def is_blocked(client: _native.Client, share: Share, holds: Sequence[Hold]) -> bool:
@@ -141,9 +159,3 @@ def is_blocked(client: _native.Client, share: Share, holds: Sequence[Hold]) -> b
         return EXCLUSIVE if hold._share.mode == "reentrant" and not is_same_owner else hold._share
 
     return share.is_blocked_by([share_of(hold) for hold in holds])
-
-
-def _stack(frame: FrameType | None) -> Iterator[FrameType]:
-    while frame:
-        yield frame
-        frame = frame.f_back

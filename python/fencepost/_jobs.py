@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from fencepost import _django_connections, _native
 from fencepost._callers import current_caller
 from fencepost._calls import run, run_until
-from fencepost._decorators import NameFrom, OncePer, finished, is_success, working_under
+from fencepost._decorators import NameFrom, OncePer, finished, working_under
 from fencepost._failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._leases import BaseLock, logging_errors
 from fencepost._options import Span, options
 from fencepost._requests import BaseLocks, Request
-from fencepost._scheduled import Ending, Expressions, Scheduled, Zone
+from fencepost._scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._warnings import warn_of_blocked_loop
 from fencepost.errors import Error, Invalid
 
@@ -93,6 +93,7 @@ class Jobs(BaseLocks[Request]):
                     warn_of_blocked_loop(wait)
                 native, attempt = run(job.begin(self._client, title))
                 if not job.is_due(title, native, attempt):
+                    naming.check_skip()
                     return None
                 lease = self._lease_for(job, title, native, attempt)
                 with lease, job.running(title, attempt):
@@ -100,12 +101,12 @@ class Jobs(BaseLocks[Request]):
                         with working_under(lease):
                             result = finished(function, function(*args, **given))
                     except BaseException as error:
-                        run(attempt.finish(succeeded=is_success(error)))
+                        run(finish_raised(attempt, error))
                         raise
                     run(attempt.finish(succeeded=True))
                     return result
 
-            return naming.note(self._client, run_if_due)
+            return naming.note_job(self._client, run_if_due)
 
         return cast("OncePer", decorate)
 
@@ -159,6 +160,9 @@ class Jobs(BaseLocks[Request]):
                     except KeyboardInterrupt:
                         ending.is_stopping = True
                         raise
+                    except Invalid as error:
+                        ending.is_refused = error._is_after_work
+                        raise
                     finally:
                         ending.is_stopping |= bool(stop and stop.is_set())
                         run(ending.record(attempt))
@@ -194,7 +198,7 @@ class Jobs(BaseLocks[Request]):
             _check(work, "lead")
             request._refuse_blocking_mistakes()
             while native := _acquire(request._begin, stop, failures):
-                with failures.reporting():
+                with failures.reporting(is_term=True):
                     with self._lease(native, request, current_caller()) as lease, working_under(lease):
                         _call(work, lease)
                     return

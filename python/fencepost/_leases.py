@@ -19,6 +19,7 @@ from fencepost._holds import Hold, holds_of, refuse_blocked_holder, refuse_deadl
 from fencepost._masking import masked
 from fencepost._options import Options
 from fencepost._transactions import TransactionGuard, refuse_atomic_block
+from fencepost._web_requests import AnsweredRequest
 from fencepost.errors import Error, Invalid, Lost, Unavailable, Unsupported
 
 logger = logging.getLogger("fencepost")
@@ -45,6 +46,7 @@ class BaseLease(Hold):
     _handled_error = id(None)
     """The exception that the program was handling when it acquired the lease, so that it isn't taken for the work's."""
     _transaction_guard: TransactionGuard | None = None
+    _is_awaiting_commit: Callable[[], bool] | None = None
     _work_until: float | None = None
 
     def __init__(self, native: _native.Lease, request: BaseLock[Held], caller: Caller) -> None:
@@ -122,7 +124,8 @@ class BaseLease(Hold):
         return None
 
     def _lasts(self) -> bool:
-        return self._options.max_hold is None and self._loss() is None
+        is_ending = self._is_awaiting_commit is not None and not self._is_awaiting_commit()
+        return self._options.max_hold is None and self._loss() is None and not is_ending
 
     def _write_fence(self) -> int:
         """Return the fence, or raise unless the lease is the only holder of one lock (F3)."""
@@ -150,9 +153,36 @@ class BaseLease(Hold):
 
     def _check_committed(self) -> None:
         """Raise, once, if the work under this lease has ended and its transaction has not."""
-        guard, self._transaction_guard = self._transaction_guard, None
-        if guard:
-            guard.check()
+        if guard := self._transaction_guard:
+            refusal = guard.refusal()
+            if refusal and self._is_in_use and guard.uncommitted() and AnsweredRequest.current():
+                return  # the release will wait for the commit
+            self._transaction_guard = None
+            if refusal:
+                raise refusal
+
+    def _stays_until_commit(self) -> bool:
+        """If it is too late to refuse this release, put it off until the transaction or the request ends."""
+        transactions = self._transaction_guard.uncommitted() if self._transaction_guard else ()
+        request = AnsweredRequest.current() if transactions and self._loss() is None else None
+        if request is None:
+            return False
+
+        def is_uncommitted() -> bool:
+            return any(is_open() for is_open in transactions)
+
+        def release() -> None:
+            if loss := self._loss():
+                logger.warning("%s; its transaction was still open", loss)
+            elif is_uncommitted():
+                logger.error("%r ends with its request, which has not committed its writes; commit them", self.name)
+            self._native.abandon()
+            self._give_up()
+
+        self._transaction_guard, self._released = None, True
+        self._is_awaiting_commit = lambda: is_uncommitted() and request.is_running()
+        request.call_after(is_uncommitted, release)
+        return True
 
     def _keep(self, owner: object) -> None:
         """Hold the lock until it is released, even if the program keeps no reference to this lease."""

@@ -19,6 +19,7 @@ import sys
 import threading
 import traceback
 from collections.abc import Callable
+from contextvars import Context
 
 from fencepost import _metrics, _native, _os
 from fencepost._masking import masked
@@ -53,9 +54,10 @@ def forward_log() -> None:
         return
     # gevent and eventlet make a greenlet of each thread, and one that waited for records would block all others.
     if inspect.isbuiltin(_thread.start_new_thread):
+        # A new thread can inherit the context, and would log every caller's records with the first one's tenant.
         _forwarder = threading.Thread(target=_forward, args=(True,), name="fencepost-log", daemon=True)
         try:
-            return _forwarder.start()
+            return Context().run(_forwarder.start)
         except RuntimeError:  # Python starts no thread while it ends
             _forwarder = None
     _forward(wait=False)

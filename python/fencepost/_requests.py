@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import hashlib
+import itertools
 from collections.abc import Iterable, Mapping
 from typing import Any, Generic, TypeVar
 from weakref import WeakKeyDictionary
@@ -15,6 +16,8 @@ from fencepost._options import Span, options
 from fencepost.errors import Invalid
 
 Request = TypeVar("Request", bound=BaseLock[Any])
+
+_MAX_NAMES = 1000
 
 
 class ReadWrite(Generic[Request]):
@@ -240,7 +243,8 @@ class BaseLocks(Generic[Request]):
         """
         if isinstance(names, str):
             raise Invalid(f"{names!r} is one name, and each of its letters would be a lock; pass a list of names")
-        wanted, chosen = list(names), options(ttl, wait, max_hold, labels)
+        wanted = list(itertools.islice(names, _MAX_NAMES + 1))  # enough to refuse an endless iterable
+        chosen = options(ttl, wait, max_hold, labels)
         return self._request(
             self._client,
             wanted,

@@ -9,11 +9,11 @@ from datetime import datetime, timezone, tzinfo
 from typing import NamedTuple, Union
 
 from fencepost import _celery, _native
-from fencepost._decorators import NameFrom, Naming, check_arguments
+from fencepost._decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._leases import logger
 from fencepost._options import Options, Span
 from fencepost._transactions import refuse_atomic_block
-from fencepost.errors import Error, Invalid
+from fencepost.errors import Error, Invalid, _is_late_refusal
 
 Expressions = Union[str, Sequence[str]]
 """A cron expression, or several."""
@@ -21,6 +21,7 @@ Zone = Union[str, tzinfo, None]
 """A time zone: a name such as "Europe/Berlin", a `ZoneInfo`, or a fixed offset."""
 
 _USAGE = 'on_schedule("0 3 * * *")'
+_SAME_TICK = 30.0  # seconds: half the interval of a job that runs each minute
 
 
 class Tick(NamedTuple):
@@ -73,7 +74,7 @@ class Scheduled:
     def naming(name: str | None, name_from: NameFrom) -> Callable[[Callable[..., object]], Naming]:
         """Check the names of the decorator, and return how it names the calls of a function."""
         check_arguments(_USAGE, name, name_from)
-        return lambda function: Naming.of_job(function, name, name_from)
+        return lambda function: Naming.of_job(function, name, name_from, _SAME_TICK)
 
     def timer(self, client: _native.Client, name: str) -> _native.Timer:
         """Return a timer for the ticks from now on."""
@@ -114,10 +115,17 @@ class Scheduled:
                 _tick.reset(before)
 
 
+def finish_raised(run: _native.TickRun, error: BaseException) -> _native.Call:
+    """Return the call that records the outcome of a run that has raised."""
+    return run.finish_refused() if _is_late_refusal(error) else run.finish(succeeded=is_success(error))
+
+
 class Ending:
     """How a run has ended."""
 
     has_returned = False
+    is_refused = False
+    """Whether a check has failed after the work."""
     is_stopping = False
     """Whether the host has got its stop signal."""
 
@@ -126,6 +134,8 @@ class Ending:
 
     def record(self, run: _native.TickRun) -> _native.Call:
         """Return the call that records the outcome."""
+        if self.is_refused:
+            return run.finish_refused()
         if self.is_stopping and not (self.has_returned and self._succeed_after_stop):
             return run.finish_stopped(self.has_returned)
         return run.finish(succeeded=self.has_returned)

@@ -19,7 +19,7 @@ from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost import _django_connections, _native
-from fencepost._callers import current_caller
+from fencepost._callers import Caller, current_caller
 from fencepost._calls import run_async
 from fencepost._leases import logger
 from fencepost._masking import masked
@@ -48,7 +48,7 @@ def may_begin(client: _native.Client) -> bool:
 async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result], *, outlives_caller: bool) -> Result:
     """Await the work in a task of its own, which goes on if the caller is cancelled."""
     outside = _is_inside.set(True)
-    task = cast("asyncio.Task[Result]", (asyncio.ensure_future if outlives_caller else current_caller().delegate)(work))
+    task = cast("asyncio.Task[Result]", (Caller() if outlives_caller else current_caller()).delegate(work))
     task.set_name(masked(f"once/{key}"))
     _is_inside.reset(outside)
     _running[task] = client

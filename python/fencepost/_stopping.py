@@ -11,11 +11,11 @@ import contextlib
 import sys
 from collections.abc import Iterator, Sequence
 from types import FrameType
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, cast
 from weakref import ref
 
 from fencepost._holds import is_generator
-from fencepost._tasks import cancellations
+from fencepost._tasks import awaited_by, cancellations
 from fencepost.errors import Lost
 
 if TYPE_CHECKING:
@@ -100,9 +100,5 @@ def _awaits_worker_thread(task: asyncio.Task[object] | None) -> bool:
     A cancellation would not stop that thread. It would only end the request's other dependencies, and so close the
     endpoint's database session between two of its writes.
     """
-    awaited: Any = task and task.get_coro()
-    while code := getattr(awaited, "cr_code", None):
-        if code.co_name == "run_sync_in_worker_thread":
-            return True
-        awaited = awaited.cr_await
-    return False
+    names = (each.cr_code.co_name for each in (awaited_by(task) if task else ()) if hasattr(each, "cr_code"))
+    return "run_sync_in_worker_thread" in names

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import sys
+from collections.abc import Iterator
 from typing import Any
 
 
@@ -13,6 +14,14 @@ def cancellations(task: asyncio.Task[object]) -> int:
     if sys.version_info >= (3, 11):
         return task.cancelling()
     return 0
+
+
+def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
+    """Yield the coroutine of a suspended task, then what that awaits, and so on."""
+    awaited: Any = task.get_coro()
+    while awaited is not None:
+        yield awaited
+        awaited = getattr(awaited, "cr_await", None)
 
 
 async def until_ended(*tasks: asyncio.Future[Any]) -> None:

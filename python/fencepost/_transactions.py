@@ -2,27 +2,28 @@
 
 Otherwise the next holder would read the old rows, or a retry would get the result of work that was rolled back.
 
-Django's `atomic` blocks are explicit, so we refuse to begin inside one, before anything has happened. SQLAlchemy begins
-a transaction with any query, and the program may still commit it in time. There, listeners record the writes, and we
-raise at the end if some are not committed. We import neither library, since the program may not use them.
+Django's `atomic` blocks and our own transactions are explicit, so we refuse to begin inside one, before anything has
+happened. SQLAlchemy begins a transaction with any query, and the program may still commit it in time. There, listeners
+record the writes, and we raise at the end if some are not committed. That error has `_is_after_work` set, so that it
+makes nothing run again. We import neither library, since the program may not use them.
 
-Rejected: holding the lock until the commit. Django has no hook for a rollback, and two locks that are taken one after
-the other would become nested, which can deadlock.
+Rejected: always holding the lock until the commit. Django has no hook for a rollback, and two locks that are taken one
+after the other would become nested, which can deadlock. `_web_requests.py` does it where an error would come too late.
 """
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
+import functools
 import re
-import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
-from weakref import WeakKeyDictionary, ref
+from weakref import WeakKeyDictionary, WeakSet, ref
 
-from fencepost import _atomic_blocks
-from fencepost._callers import is_current, running
+from fencepost import _atomic_blocks, _scoped_sessions
+from fencepost._callers import has_ended, is_current, pool_job, running
+from fencepost._imports import after_import
 from fencepost.errors import Invalid
 
 _UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
@@ -35,23 +36,47 @@ _WRITE = re.compile(
 is_in_test = False
 """Whether a `MemoryStore` is active."""
 
-_is_watching = False
 # Context variables, since FastAPI runs a blocking endpoint in another thread than the dependency with the lock.
 _guards: ContextVar[tuple[ref[TransactionGuard], ...]] = ContextVar("fencepost.guards", default=())
 _begun: ContextVar[tuple[tuple[ref[Any], ref[Any]], ...]] = ContextVar("fencepost.transactions", default=())
 """The transactions that sessions have begun, each with its thread or task."""
+_works: ContextVar[tuple[Callable[[], bool], ...]] = ContextVar("fencepost.works", default=())
+"""For each `fenced` or `transaction_once` around the running code, whether its commit is still to come."""
 _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 """The session of each connection."""
 
 
-def refuse_atomic_block(name: str) -> None:
+@contextlib.contextmanager
+def uncommitted_work(is_uncommitted: Callable[[], bool] = lambda: True) -> Iterator[None]:
+    """Mark the block as the work of one of our transactions. A task or a hook can outlast that."""
+    checks = [is_uncommitted]
+    _works.set((*(work for work in _works.get() if work()), lambda: any(check() for check in checks)))
+    try:
+        yield
+    finally:
+        checks.clear()
+
+
+def refuse_uncommitted_work(name: str) -> None:
+    """Raise if `once` is called inside `fenced` or `transaction_once`."""
+    if any(work() for work in _works.get()):
+        raise Invalid(
+            f"{name!r} would store its result before the open transaction commits, so a retry could get the result "
+            "of work that was rolled back; its work has not run; use `transaction_once` here, or put `once` around "
+            f"the transaction; {_UNLESS_NO_ROWS}",
+            lock=name,
+        )
+
+
+def refuse_atomic_block(name: str, instead: str = "transaction_lock") -> None:
     """Raise if the running code is inside an `atomic` block of Django."""
     if alias := _atomic_blocks.open_database():
         using = "" if alias == "default" else f'(using="{alias}")'
         raise Invalid(
-            f"{name!r} would end before Django commits the open transaction, so others could act on rows that "
-            "are not committed; put `atomic` inside it, and with ATOMIC_REQUESTS, mark the view "
-            f"`@transaction.non_atomic_requests{using}`; {_UNLESS_NO_ROWS}",
+            f"{name!r} would end before Django commits the open transaction, so others could act on rows that are not "
+            f"committed; on PostgreSQL, use `fencepost.django.{instead}` instead; or put `atomic` inside it, and in "
+            "a signal receiver or the admin site, run both after the commit, with `transaction.on_commit(function)`; "
+            f"with ATOMIC_REQUESTS, mark the view `@transaction.non_atomic_requests{using}`; {_UNLESS_NO_ROWS}",
             lock=name,
         )
 
@@ -59,45 +84,119 @@ def refuse_atomic_block(name: str) -> None:
 class TransactionGuard:
     """Records the writes of SQLAlchemy under one lock, for as long as something refers to it."""
 
-    def __init__(self, name: str) -> None:
-        watch_sqlalchemy()
+    _has_dropped_writes = False
+
+    def __init__(self, name: str, instead: str = "transaction_lock") -> None:
         self._name = name
+        self._instead = instead
         self._ref = ref(self)
-        if not _is_watching:
-            return  # nothing will be recorded, since this guard stays out of `_guards`
-        # Each with the thread or task that has used it.
-        self.sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
-        self.writers: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+        self._owner = ref(running())
         _guards.set((*(guard for guard in _guards.get() if guard()), self._ref))
         # `Session.delete` fires no event, so we watch the caller's open sessions from the start.
         for transaction, runner in _open_transactions():
-            if is_current(runner()) and not has_changes(transaction.session):
-                self.sessions[transaction.session] = runner
+            if is_current(runner()):
+                self._use(transaction.session).earlier_deletions.update(_deletions(transaction.session))
 
-    def check(self) -> None:
-        """Raise if a transaction would outlast the lock."""
-        refuse_atomic_block(self._name)
-        if self._ref in _guards.get() and self._has_uncommitted_writes():
-            raise Invalid(
-                f"{self._name!r} ends before SQLAlchemy has committed the writes that were made under it, so others "
-                "could act on the old rows; roll them back, and call `session.commit()` before it ends (with FastAPI, "
-                f"in the endpoint); {_UNLESS_NO_ROWS}",
-                lock=self._name,
-            )
+    def refusal(self) -> Invalid | None:
+        """Return the error for work that has ended, if a transaction would outlast the lock."""
+        try:
+            refuse_atomic_block(self._name, self._instead)
+        except Invalid as refusal:
+            refusal._is_after_work = True
+            return refusal
+        if not (self._has_dropped_writes or self.uncommitted()):
+            return None
+        error = Invalid(
+            f"{self._name!r} ends before SQLAlchemy has committed the writes that were made under it, so others could "
+            f"act on the old rows; its work has run; {self._remedy()}; on PostgreSQL, you can use "
+            f"`fencepost.sqlalchemy.{self._instead}` instead; {_UNLESS_NO_ROWS}",
+            lock=self._name,
+        )
+        error._is_after_work = True
+        return error
 
-    def _has_uncommitted_writes(self) -> bool:
+    def uncommitted(self) -> list[Callable[[], bool]]:
+        """For each transaction with uncommitted writes of the work, return a function that tells whether it is open."""
+        if "_uses" not in vars(self) and "_writers" not in vars(self):
+            return []
         with contextlib.suppress(RuntimeError):  # another thread is still at work
-            has_sent_writes = any(writer.is_active for writer in _of_finished_work(self.writers))
-            return has_sent_writes or any(map(has_changes, _of_finished_work(self.sessions)))
-        return False
+            if self._ref in _guards.get():
+                sent = [functools.partial(getattr, each, "is_active") for each in self._open_writers()]
+                held = [(each, each.get_transaction()) for each in self._changed_sessions()]
+                return [*sent, *(functools.partial(_is_in, *each) for each in held)]
+        return []
+
+    def _remedy(self) -> str:
+        sessions = [session_of(getattr(writer, "connection", self)) for writer in self._open_writers()]
+        if any(session and not session.in_transaction() for session in sessions):
+            return (
+                "the session has joined a connection's transaction, so call `connection.commit()` before it ends, or "
+                "in a test, use the fixture `fencepost_store`"
+            )
+        if sessions and not any(sessions):
+            return "call `connection.commit()` before it ends, or put `engine.begin()` inside it"
+        remedy = "call `session.commit()` before it ends, or put `session.begin()` inside it"
+        if self._has_dropped_writes or _scoped_sessions.has_own():
+            remedy += (
+                "; the work has a task of its own, and so its own `async_scoped_session`: load its objects and commit "
+                "them there, or get the caller's session before the call, and use that"
+            )
+        return remedy
+
+    # Most programs have no SQLAlchemy, and their locks don't pay for these two.
+    @functools.cached_property
+    def _uses(self) -> WeakKeyDictionary[Any, _Use]:
+        return WeakKeyDictionary()
+
+    @functools.cached_property
+    def _writers(self) -> WeakKeyDictionary[Any, ref[Any]]:
+        """The transactions that have sent a write, each with the task, thread or job that did so."""
+        return WeakKeyDictionary()
+
+    def _use(self, session: Any) -> _Use:
+        use = self._uses.get(session) or self._uses.setdefault(session, _Use())
+        use.worker = self._worker()
+        return use
+
+    def _worker(self) -> ref[Any]:
+        runner = running()
+        return self._owner if runner is self._owner() else ref(pool_job() or runner)
+
+    def _open_writers(self) -> list[Any]:
+        return [each for each, worker in list(self._writers.items()) if each.is_active and _is_finished(worker())]
+
+    def _changed_sessions(self) -> list[Any]:
+        return [each for each, use in list(self._uses.items()) if _is_finished(use.worker()) and use.has_changes(each)]
 
 
-def _of_finished_work(used: WeakKeyDictionary[Any, ref[Any]]) -> Iterator[Any]:
-    """Leave out what belongs to a task that was started under the lock and goes on in the background."""
-    for each, user in list(used.items()):
-        runner = user()
-        if not asyncio.isfuture(runner) or runner.done() or is_current(runner):
-            yield each
+class _Use:
+    """What the work has done with one session. The changes that it has found there are not its own."""
+
+    def __init__(self) -> None:
+        self.worker: Callable[[], Any] = lambda: None
+        self.states: WeakSet[Any] = WeakSet()
+        self.earlier_deletions: WeakSet[Any] = WeakSet()
+
+    def has_changes(self, session: Any) -> bool:
+        """Return whether the work has made changes that the session has not flushed."""
+        for state in list(self.states):
+            is_changed = state.modified and state.persistent and session.is_modified(state.obj())
+            if state.session is session and (state.pending or is_changed):
+                return True
+        return any(state not in self.earlier_deletions for state in _deletions(session))
+
+
+def _is_finished(worker: Any) -> bool:
+    """Return False for a task or thread that was started under the lock and goes on in the background."""
+    return worker is None or is_current(worker) or has_ended(worker)
+
+
+def _is_in(session: Any, transaction: Any) -> bool:
+    return transaction is not None and session.get_transaction() is transaction
+
+
+def _deletions(session: Any) -> list[Any]:
+    return [each._sa_instance_state for each in session.deleted]
 
 
 def has_changes(session: Any) -> bool:
@@ -112,49 +211,60 @@ def is_autocommit(connection: Any) -> bool:
     driver = connection.connection.dbapi_connection
     if hasattr(driver, "get_autocommit"):  # MySQL
         return bool(driver.get_autocommit())
-    return getattr(driver, "autocommit", None) is True or (
-        connection.dialect.name == "sqlite" and getattr(driver, "isolation_level", "") is None
-    )
+    if connection.dialect.name != "sqlite":
+        return getattr(driver, "autocommit", None) is True
+    # SQLAlchemy's recipe for SQLite turns the driver's transactions off, and then sends BEGIN itself.
+    is_off = getattr(driver, "autocommit", None) is True or getattr(driver, "isolation_level", "") is None
+    return is_off and not getattr(connection.connection.driver_connection, "in_transaction", False)
 
 
+def _note_closing(session: Any) -> None:
+    """Remember the uncommitted writes of a session that we are about to close, since that drops them."""
+    for guard in _current_guards():
+        writers = [session_of(getattr(writer, "connection", guard)) for writer in guard._open_writers()]
+        is_test_writer = session.get_transaction() in guard._open_writers()
+        guard._has_dropped_writes |= is_test_writer or session in (*writers, *guard._changed_sessions())
+
+
+@functools.cache
 def watch_sqlalchemy() -> None:
     """Record from now on what sessions and connections do, since SQLAlchemy has no list of them."""
-    global _is_watching
-    if _is_watching or "sqlalchemy" not in sys.modules:
-        return
-    # Another thread may still be importing it, and versions before 1.4 do not show their transactions.
-    event = getattr(sys.modules["sqlalchemy"], "event", None)
-    engine = sys.modules.get("sqlalchemy.engine")
-    if hasattr(event, "listen") and hasattr(getattr(engine, "Connection", None), "get_transaction"):
-        from sqlalchemy import engine as engines
-        from sqlalchemy import event as events
-        from sqlalchemy import orm
+    after_import("sqlalchemy", _watch_connections)
+    after_import("sqlalchemy.orm", _watch_sessions)
 
-        _is_watching = True
-        events.listen(engines.Engine, "after_cursor_execute", _note_statement)
-        events.listen(orm.Session, "after_begin", _note_owner)
+
+def _watch_connections(sqlalchemy: Any) -> None:
+    # Versions before 1.4 do not show their transactions.
+    if hasattr(sqlalchemy.engine.Connection, "get_transaction"):
+        sqlalchemy.event.listen(sqlalchemy.engine.Engine, "after_cursor_execute", _note_statement)
+        _scoped_sessions.watch(sqlalchemy, _note_closing)
+
+
+def _watch_sessions(orm: Any) -> None:
+    from sqlalchemy.event import listen
+
+    if hasattr(orm.Session, "get_transaction"):
+        listen(orm.Session, "after_begin", _note_owner)
         # A session sends its changes only when it flushes them.
-        events.listen(orm.Session, "after_transaction_create", _note_transaction)
-        events.listen(orm.Session, "after_attach", _note_session)
+        listen(orm.Session, "after_transaction_create", _note_transaction)
+        listen(orm.Session, "after_attach", lambda _, added: _note_change(added._sa_instance_state))
         for change in ("set", "append", "remove", "modified"):
-            events.listen(orm.attributes.QueryableAttribute, change, _note_change, raw=True)
+            listen(orm.attributes.QueryableAttribute, change, _note_change, raw=True)
 
 
 def _note_transaction(session: object, transaction: Any) -> None:
     if transaction.parent is None:
         still_open = ((ref(each), runner) for each, runner in _open_transactions())
         _begun.set((*still_open, (ref(transaction), ref(running()))))
-        _note_session(session)
-
-
-def _note_session(session: object, *_: object) -> None:
-    for guard in _current_guards():
-        guard.sessions[session] = ref(running())
+        for guard in _current_guards():
+            guard._use(session)
 
 
 def _note_change(state: Any, *_: object) -> None:
-    if _guards.get() and (session := state.session) is not None:
-        _note_session(session)
+    # What a flush and its hooks change belongs to whoever has caused the flush.
+    if _guards.get() and (session := state.session) is not None and not session._flushing:
+        for guard in _current_guards():
+            guard._use(session).states.add(state)
 
 
 def _note_owner(session: Any, _transaction: object, connection: Any) -> None:
@@ -164,12 +274,16 @@ def _note_owner(session: Any, _transaction: object, connection: Any) -> None:
 def _note_statement(connection: Any, _cursor: object, statement: str, *_: object) -> None:
     for guard in _current_guards():
         # The session's transaction may have begun before the lock, in another thread.
-        if (session := session_of(connection)) is not None:
-            guard.sessions[session] = ref(running())
-        if _WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection):
-            # A test may wrap its session in a transaction that it never commits.
-            writer = (is_in_test and session and session.get_transaction()) or connection.get_transaction()
-            guard.writers[writer] = ref(running())
+        session = session_of(connection)
+        use = None if session is None else guard._use(session)
+        if not (_WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection)):
+            continue
+        # A test may wrap its session in a transaction that it never commits.
+        writer = (is_in_test and session and session.get_transaction()) or connection.get_transaction()
+        # Any query of the work can flush the changes that were made before the lock.
+        is_flush = getattr(session, "_warn_on_events", False)  # `_flushing` is also set for bulk writes
+        if writer in guard._writers or not (use and is_flush) or use.has_changes(session):
+            guard._writers[writer] = guard._worker()
 
 
 def session_of(connection: Any) -> Any:

@@ -47,10 +47,10 @@ class AioOnceOptions(OnceOptions, total=False):
     shield: bool | None
 
 
-def encode(value: object) -> str:
+def encode(value: object, convert: Callable[[object], object] | None = None) -> str:
     """Return a value as compact JSON. Raise `Invalid` if it has none."""
     try:
-        text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
+        text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"), default=convert)
         text.encode()  # fails for half a surrogate pair
     except (TypeError, ValueError) as problem:
         raise Invalid(f"the value cannot be stored as JSON: {problem}") from None

@@ -29,7 +29,7 @@ from fencepost._resuming import AsyncResuming
 from fencepost._stopping import Stopper
 from fencepost._tasks import until_ended
 from fencepost._values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
-from fencepost.errors import Busy, Error, Lost
+from fencepost.errors import Busy, Error, Lost, _is_late_refusal
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -58,9 +58,13 @@ class Lease(BaseLease):
 
         A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
+        if self._is_awaiting_commit:
+            return False
         if not self._is_in_use:
             return await self._release()
         error, loss = self._error_of_work(), self._loss()
+        if error is None and self._stays_until_commit():
+            return True
         if loss is None and await self._release():
             if error is None:
                 self._check_committed()
@@ -141,7 +145,7 @@ class Lease(BaseLease):
             raise stopped from None
 
     async def _end_block(self, error: BaseException | None) -> None:
-        if self._released:
+        if self._released or (error is None and self._stays_until_commit()):
             return
         loss = self._loss()
         is_lost = loss is not None
@@ -374,7 +378,7 @@ class Locks(Jobs[Lock]):
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
         - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
-          result before a transaction of Django or SQLAlchemy has committed.
+          result before its transaction has committed. For rows in PostgreSQL, use `transaction_once` instead.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
@@ -392,10 +396,10 @@ class Locks(Jobs[Lock]):
         with call.beginning():
             begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
         if not isinstance(begun, _native.Work):
-            return call.decode(begun)
+            return call.results.decode(begun)
         if shield is False:
-            return await call.run_async(begun, work)
-        return await call.run_shielded(begun, work, outlives_caller=bool(shield))
+            return call.outcome(await call.run_async(begun, work))
+        return call.outcome(await call.run_shielded(begun, work, outlives_caller=bool(shield)))
 
     def once_per(
         self,
@@ -421,7 +425,7 @@ class Locks(Jobs[Lock]):
         def decorate(
             function: Callable[Given, Awaitable[Result]],
         ) -> Callable[Given, Coroutine[Any, Any, Result | None]]:
-            naming = Naming.of_job(function, name, name_from)
+            naming = Naming.of_job(function, name, name_from, _native.seconds(period) / 2)
 
             @functools.wraps(function)
             async def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
@@ -432,18 +436,22 @@ class Locks(Jobs[Lock]):
                 except Busy:
                     if _celery.is_undone(title):
                         raise
+                    naming.check_skip()
                     return None
                 async with lease:
                     turn = await _turn(lease, _native.once_per(self._client, title, period))
                     # A Celery retry needs no turn if its own failed attempt has used up the period.
                     if turn is None and (retry_failed or not _celery.is_undone(title)):
+                        naming.check_skip()
                         return None
                     _celery.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
                     try:
                         result = await until_lost(lease, functools.partial(function, *args, **given))
                     except BaseException as error:
-                        if turn and retry_failed and not is_success(error):
+                        if _is_late_refusal(error):
+                            _celery.note_done(title)
+                        elif turn and retry_failed and not is_success(error):
                             with logging_errors():
                                 await run(turn.give_back())
                         if recording:
@@ -454,7 +462,7 @@ class Locks(Jobs[Lock]):
                         await run(recording.finish(succeeded=True))
                     return result
 
-            return naming.note(self._client, run_if_due)
+            return naming.note_job(self._client, run_if_due)
 
         return decorate
 

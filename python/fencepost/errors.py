@@ -42,6 +42,8 @@ class Error(Exception):
     """
     _is_of_closed_client = False
     _has_status_of_once = False
+    _is_after_work = False
+    """Whether this refuses work that has already run, so that nothing may run it again."""
 
     def __init__(
         self, message: str, *, lock: str | None = None, applied: bool | None = False, retry: bool = False
@@ -120,6 +122,11 @@ class MissingRow(Invalid):
 
 class LockWarning(RuntimeWarning):
     """The program uses a lock in a way that is almost always a mistake."""
+
+
+def _is_late_refusal(error: BaseException) -> bool:
+    """Return whether a check has failed after the work had run."""
+    return isinstance(error, Error) and error._is_after_work
 
 
 def _with_status(status: int | None, error: Error) -> Error:

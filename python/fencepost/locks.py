@@ -10,7 +10,7 @@ import random
 import sys
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
-from types import TracebackType
+from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _celery, _native, _shielded, aio
@@ -26,7 +26,8 @@ from fencepost._requests import BaseElection
 from fencepost._resuming import Resuming
 from fencepost._values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
 from fencepost._warnings import warn_of_blocked_loop
-from fencepost.errors import Busy, Error, Lost
+from fencepost._web_requests import is_held_by_blocking_dependency
+from fencepost.errors import Busy, Error, Invalid, Lost, _is_late_refusal
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -53,9 +54,13 @@ class Lease(BaseLease):
 
         A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
+        if self._is_awaiting_commit:
+            return False
         if not self._is_in_use:
             return self._release()
         error, loss = self._error_of_work(), self._loss()
+        if error is None and self._stays_until_commit():
+            return True
         if loss is None and self._release():
             if error is None:
                 self._check_committed()
@@ -95,7 +100,7 @@ class Lease(BaseLease):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        if self._released:
+        if self._released or (error is None and self._stays_until_commit()):
             return
         loss = self._loss()
         is_lost = loss is not None
@@ -141,7 +146,7 @@ class Lock(BaseLock[Lease]):
     """A request for a lock, which does nothing until you use it in a `with` statement or call `acquire`.
 
     Threads can share a request, since each `with` block takes its own lease. Write `with request.acquire():` instead if
-    the block is in a generator, or can end in another thread than it began in, as a FastAPI dependency can.
+    the block is in a generator, or can end in another thread than it began in.
     """
 
     def acquire(self) -> Lease:
@@ -149,6 +154,7 @@ class Lock(BaseLock[Lease]):
 
         The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
+        self._refuse_dependency(sys._getframe(1))
         lease = self._take()
         lease._keep(running())
         return lease
@@ -165,7 +171,23 @@ class Lock(BaseLock[Lease]):
         warn_of_blocked_loop(self._options.wait)
         return Lease(run(call), self, current_caller())
 
+    def _refuse_dependency(self, frame: FrameType) -> None:
+        if not (self._names and is_held_by_blocking_dependency(frame)):
+            return
+        if self._options.wait is None or _native.seconds(self._options.wait) > 0:
+            harm = "its waiters would use up the server's threads, and leave none for the holder"
+        elif self._must_outlast_commit() and "sqlalchemy" in sys.modules:
+            harm = "it could end before the request's commit"
+        else:
+            return
+        raise Invalid(
+            f"a dependency that is a plain `def` cannot hold {self._names[0]!r}, since {harm}; no lock is taken; "
+            "make it an `async def`, and write `async with locks.aio.lock(…): yield`",
+            lock=self._names[0],
+        )
+
     def __enter__(self) -> Lease:
+        self._refuse_dependency(sys._getframe(1))
         lease = self._take().__enter__()
         self._push(lease)
         return lease
@@ -319,7 +341,7 @@ class Locks(Jobs[Lock]):
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
         - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
-          result before a transaction of Django or SQLAlchemy has committed.
+          result before its transaction has committed. For rows in PostgreSQL, use `transaction_once` instead.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
@@ -331,8 +353,8 @@ class Locks(Jobs[Lock]):
         with call.beginning():
             begun = run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
         if not isinstance(begun, _native.Work):
-            return call.decode(begun)
-        return call.run(begun, work)
+            return call.results.decode(begun)
+        return call.outcome(call.run(begun, work))
 
     def once_per(
         self,
@@ -361,7 +383,7 @@ class Locks(Jobs[Lock]):
                     period, name, name_from=name_from, retry_failed=retry_failed, in_transaction=in_transaction
                 )
                 return chosen(function)  # type: ignore[return-value]
-            naming = Naming.of_job(function, name, name_from)
+            naming = Naming.of_job(function, name, name_from, _native.seconds(period) / 2)
 
             @functools.wraps(function)
             def run_if_due(*args: Given.args, **given: Given.kwargs) -> Result | None:
@@ -372,11 +394,13 @@ class Locks(Jobs[Lock]):
                 except Busy:
                     if _celery.is_undone(title):
                         raise
+                    naming.check_skip()
                     return None
                 with lease:
                     turn = _turn(lease, _native.once_per(self._client, title, period))
                     # A Celery retry needs no turn if its own failed attempt has used up the period.
                     if turn is None and (retry_failed or not _celery.is_undone(title)):
+                        naming.check_skip()
                         return None
                     _celery.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
@@ -384,7 +408,9 @@ class Locks(Jobs[Lock]):
                         with working_under(lease):
                             result = finished(function, function(*args, **given))
                     except BaseException as error:
-                        if turn and retry_failed and not is_success(error):
+                        if _is_late_refusal(error):
+                            _celery.note_done(title)
+                        elif turn and retry_failed and not is_success(error):
                             with logging_errors():
                                 run(turn.give_back())
                         if recording:
@@ -395,7 +421,7 @@ class Locks(Jobs[Lock]):
                         run(recording.finish(succeeded=True))
                     return result
 
-            return naming.note(self._client, run_if_due)
+            return naming.note_job(self._client, run_if_due)
 
         return cast("OncePer", decorate)
 

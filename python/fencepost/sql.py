@@ -1,24 +1,44 @@
-"""Transaction locks and fenced transactions for plain database drivers, and the SQL that fences a table."""
+"""Locks, idempotency keys and fenced transactions for plain database drivers, and the SQL that fences a table."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import Any, Literal, Union
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, Union, overload
 
 from fencepost import _native
-from fencepost._advisory import Request
+from fencepost._advisory import Request, Statement
 from fencepost._blocks import Block, Leases
 from fencepost._connections import Connected, Rows
-from fencepost._drivers import dialect_of, is_async
+from fencepost._driver_transactions import DriverTransaction
+from fencepost._drivers import dialect_of, is_async, is_idle, is_psycopg, send
 from fencepost._options import Span
 from fencepost._outcomes import holding
 from fencepost._overlaps import taking_turn
 from fencepost._tables import is_mysql, note_error, open_transaction
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import Options as OnceOptions
+from fencepost._values import Codec, Plain
 from fencepost.errors import Invalid, Unsupported
 
-__all__ = ["Rows", "fenced", "install_statements", "removal_statements", "transaction_lock", "transaction_lock_async"]
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Result = TypeVar("Result")
+
+__all__ = [
+    "Rows",
+    "create_once_table",
+    "create_once_table_async",
+    "fenced",
+    "install_statements",
+    "removal_statements",
+    "transaction_lock",
+    "transaction_lock_async",
+    "transaction_once",
+    "transaction_once_async",
+]
 
 _RowsByLock = Mapping[str, Union[Rows, Sequence[Rows]]]
 
@@ -33,8 +53,7 @@ def transaction_lock(
     transaction can continue. It raises `Invalid` where the lock would protect nothing: outside a transaction, on a
     standby, and above the isolation level READ COMMITTED.
     """
-    if is_async(connection):
-        raise Invalid("this connection is for asyncio; write `await transaction_lock_async(…)`")
+    _refuse_async(connection, "transaction_lock_async")
     Request(dialect_of(connection), names, wait, namespace).acquire(connection)
 
 
@@ -45,9 +64,75 @@ async def transaction_lock_async(
 
     If the task is cancelled, the driver cancels the statement, which aborts the transaction.
     """
-    if not is_async(connection):
-        raise Unsupported(f"a {type(connection).__name__} is no asyncio connection of asyncpg or psycopg")
+    _refuse_blocking(connection)
     await Request("postgresql", names, wait, namespace).acquire_async(connection)
+
+
+@overload
+def transaction_once(
+    connection: Any, key: str, work: Callable[[], Result], *, codec: Codec[Result], **options: Unpack[OnceOptions]
+) -> Result: ...
+@overload
+def transaction_once(connection: Any, key: str, work: Callable[[], Plain], **options: Unpack[OnceOptions]) -> Plain: ...
+@overload
+def transaction_once(connection: Any, key: str, work: Callable[[], object], **options: Unpack[OnceOptions]) -> Any: ...
+def transaction_once(connection: Any, key: str, work: Callable[[], object], **options: Any) -> Any:
+    """Do `work` once for `key` in the open PostgreSQL transaction, and give its result to each later call.
+
+    The key and the result commit or roll back with the work's writes, so no crash can repeat those. If the work raises,
+    its writes are undone, the key is free, and the transaction can go on. Don't commit in the work. The call needs no
+    store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
+
+    `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`.
+
+    Pass a connection of psycopg or psycopg2.
+    """
+    _refuse_async(connection, "transaction_once_async")
+    return TransactionOnce(DriverTransaction(connection), key, **options).run_blocking(work)
+
+
+@overload
+async def transaction_once_async(
+    connection: Any,
+    key: str,
+    work: Callable[[], Awaitable[Result]],
+    *,
+    codec: Codec[Result],
+    **options: Unpack[OnceOptions],
+) -> Result: ...
+@overload
+async def transaction_once_async(
+    connection: Any, key: str, work: Callable[[], Awaitable[Plain]], **options: Unpack[OnceOptions]
+) -> Plain: ...
+@overload
+async def transaction_once_async(
+    connection: Any, key: str, work: Callable[[], Awaitable[object]], **options: Unpack[OnceOptions]
+) -> Any: ...
+async def transaction_once_async(
+    connection: Any, key: str, work: Callable[[], Awaitable[object]], **options: Any
+) -> Any:
+    """The same as `transaction_once`, for asyncpg and psycopg's `AsyncConnection`. A cancellation undoes the work."""
+    _refuse_blocking(connection)
+    return await TransactionOnce(DriverTransaction(connection), key, **options).run(work)
+
+
+def create_once_table(connection: Any, table: str = DEFAULT_TABLE) -> None:
+    """Create the table of `transaction_once`, unless it exists. Every host can call this at each start.
+
+    It joins the open transaction, or else commits its own.
+    """
+    _refuse_async(connection, "create_once_table_async")
+    statement = create_statement(dialect_of(connection), table)
+    with _own_transaction(connection) if is_idle(connection) else contextlib.nullcontext():
+        send(connection, [statement])
+
+
+async def create_once_table_async(connection: Any, table: str = DEFAULT_TABLE) -> None:
+    """The same as `create_once_table`, for asyncpg and psycopg's `AsyncConnection`."""
+    _refuse_blocking(connection)
+    async with connection.transaction():
+        await DriverTransaction(connection).execute(Statement(create_statement("postgresql", table)))
 
 
 @contextlib.contextmanager
@@ -113,6 +198,22 @@ def install_statements(
 def removal_statements(dialect: str, table: str, *, column: str = "fence") -> list[str]:
     """Return the SQL that stops a table from checking fences. It keeps the column, and restores no earlier trigger."""
     return _statements(dialect, table, column, ["id"], None).removal
+
+
+def _refuse_async(connection: Any, async_form: str) -> None:
+    if is_async(connection):
+        raise Invalid(f"this connection is for asyncio; write `await {async_form}(…)`")
+
+
+def _refuse_blocking(connection: Any) -> None:
+    if not is_async(connection):
+        raise Unsupported(f"a {type(connection).__name__} is no asyncio connection of asyncpg or psycopg")
+
+
+@contextlib.contextmanager
+def _own_transaction(connection: Any) -> Iterator[None]:
+    with connection.transaction() if is_psycopg(connection) else connection:  # psycopg would close the connection
+        yield
 
 
 @contextlib.contextmanager

@@ -1,20 +1,19 @@
-"""Locks inside a transaction and fenced transactions with SQLAlchemy 2, and fenced tables with Alembic."""
+"""Transaction locks, idempotency keys and fenced transactions with SQLAlchemy 2, and fenced tables with Alembic."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 import inspect
-import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, Any, Literal, Union
+from typing import TYPE_CHECKING, Any, Literal, TypeVar, Union, overload
 
 import sqlalchemy as sa
 from sqlalchemy.orm import Session, class_mapper, scoped_session
 from sqlalchemy.orm.exc import ObjectDeletedError, StaleDataError
 from sqlalchemy.util import await_only
 
-from fencepost._advisory import Request, Statement, Style, outside_transaction
+from fencepost._advisory import Request, outside_transaction
 from fencepost._blocks import Block, Leases
 from fencepost._leases import logger
 from fencepost._options import Span
@@ -25,18 +24,27 @@ from fencepost._sqlalchemy_filters import warn_of_filters
 from fencepost._sqlalchemy_objects import loaded_attributes
 from fencepost._sqlalchemy_provisional import reload
 from fencepost._sqlalchemy_rows import Connected, connect, refuse_eager_models
+from fencepost._sqlalchemy_transactions import SessionOrConnection, acquire, connection_of, wait_for
 from fencepost._tables import failed_transaction, open_transaction
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import Options as OnceOptions
 from fencepost._transactions import has_changes, is_autocommit, watch_sqlalchemy
 from fencepost._turns import Turn
+from fencepost._values import Codec, Plain
 from fencepost.errors import Invalid
 from fencepost.sql import install_statements, removal_statements
 
 if TYPE_CHECKING:
-    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
+    from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
+    from typing_extensions import Unpack
+
+Result = TypeVar("Result")
 
 __all__ = [
     "bypass",
     "bypass_async",
+    "create_once_table",
+    "create_once_table_async",
     "fence_on_create",
     "fence_table",
     "fenced",
@@ -44,10 +52,14 @@ __all__ = [
     "include_object",
     "transaction_lock",
     "transaction_lock_async",
+    "transaction_once",
+    "transaction_once_async",
     "unfence_table",
 ]
 
 _RowsByLock = Mapping[str, Union[sa.SelectBase, Sequence[sa.SelectBase]]]
+_Blocking = Union[Session, "scoped_session[Any]", sa.Connection]
+_Async = Union["AsyncSession", "async_scoped_session[Any]", "AsyncConnection"]
 _COLUMNS = ("fence", "fencepost_lock", "fencepost_advanced")
 # The tables of the PostgreSQL store can be in any schema, and a user's table can have such a name. So their columns
 # identify them.
@@ -82,11 +94,11 @@ def transaction_lock(
     session = _blocking(session, "await transaction_lock_async(…)")
     # The turn also covers the flush and the reload, since a call that failed there would keep its lock.
     with Turn(id(session)) as turn:
-        _wait_for(turn)
+        wait_for(turn)
         if turn.was_queued and not session.in_transaction():
             raise outside_transaction("wait for this call before you commit or roll back")
-        connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
-        _acquire(connection, Request(connection.dialect.name, names, wait, namespace))
+        connection = connection_of(session, model)
+        acquire(connection, Request(connection.dialect.name, names, wait, namespace))
         if isinstance(session, Session):
             session.flush()
             warn_of_filters(session)
@@ -108,6 +120,111 @@ async def transaction_lock_async(
 ) -> None:
     """The same as `transaction_lock`, for asyncio. If the task is cancelled, the transaction cannot go on."""
     await _unscoped(session).run_sync(transaction_lock, names, wait=wait, namespace=namespace, model=model)
+
+
+@overload
+def transaction_once(
+    session: _Blocking,
+    key: str,
+    work: Callable[[], Result],
+    *,
+    codec: Codec[Result],
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Result: ...
+@overload
+def transaction_once(
+    session: _Blocking,
+    key: str,
+    work: Callable[[], Plain],
+    *,
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Plain: ...
+@overload
+def transaction_once(
+    session: _Blocking,
+    key: str,
+    work: Callable[[], object],
+    *,
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Any: ...
+def transaction_once(
+    session: _Blocking, key: str, work: Callable[[], object], *, model: type | None = None, **options: Any
+) -> Any:
+    """Do `work` once for `key` in the open PostgreSQL transaction, and give its result to each later call.
+
+    The key and the result commit or roll back with the work's writes, so no crash can repeat those. If the work raises,
+    its writes are undone, the key is free, and the transaction can go on. Don't commit in the work. The call needs no
+    store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
+
+    `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`. If the session has several databases, `model`
+    chooses one. The session is flushed before and after the work.
+    """
+    transaction = SessionOrConnection(_blocking(session, "await transaction_once_async(…)"), model)
+    return TransactionOnce(transaction, key, **options).run_blocking(work)
+
+
+@overload
+async def transaction_once_async(
+    session: _Async,
+    key: str,
+    work: Callable[[], Awaitable[Result]],
+    *,
+    codec: Codec[Result],
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Result: ...
+@overload
+async def transaction_once_async(
+    session: _Async,
+    key: str,
+    work: Callable[[], Awaitable[Plain]],
+    *,
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Plain: ...
+@overload
+async def transaction_once_async(
+    session: _Async,
+    key: str,
+    work: Callable[[], Awaitable[object]],
+    *,
+    model: type | None = None,
+    **options: Unpack[OnceOptions],
+) -> Any: ...
+async def transaction_once_async(
+    session: _Async, key: str, work: Callable[[], Awaitable[object]], *, model: type | None = None, **options: Any
+) -> Any:
+    """The same as `transaction_once`, for asyncio. The work runs in the caller's task, and a cancellation undoes it."""
+    unscoped = _unscoped(session)
+    if not hasattr(unscoped, "run_sync"):
+        raise Invalid(f"a {type(unscoped).__name__} has no transaction for asyncio; pass an AsyncSession")
+    return await TransactionOnce(SessionOrConnection(unscoped, model), key, **options).run(work)
+
+
+def create_once_table(session: _Blocking | sa.Engine, table: str = DEFAULT_TABLE) -> None:
+    """Create the table of `transaction_once`, unless it exists. Every host can call this at each start.
+
+    It joins the open transaction, or else commits its own. In an Alembic migration, pass `op.get_bind()`.
+    """
+    with contextlib.ExitStack() as ends:
+        given = ends.enter_context(session.connect()) if isinstance(session, sa.Engine) else session
+        opened = _blocking(given, "await create_once_table_async(…)")
+        if not opened.in_transaction():
+            ends.enter_context(opened.begin())
+        connection = connection_of(opened, None)
+        connection.exec_driver_sql(create_statement(connection.dialect.name, table))
+
+
+async def create_once_table_async(session: _Async | AsyncEngine, table: str = DEFAULT_TABLE) -> None:
+    """The same as `create_once_table`, for asyncio."""
+    async with contextlib.AsyncExitStack() as ends:
+        given = _unscoped(session)
+        opened = given if hasattr(given, "run_sync") else await ends.enter_async_context(given.connect())
+        await opened.run_sync(create_once_table, table)
 
 
 @contextlib.contextmanager
@@ -185,7 +302,7 @@ def bypass(session: Session | scoped_session[Any] | sa.Connection, model: type |
     has_joined = session.in_transaction()
     with contextlib.nullcontext() if has_joined else session.begin():
         _flush(session)  # earlier changes are not part of the block
-        connection = session.connection(bind_arguments={"mapper": model}) if isinstance(session, Session) else session
+        connection = connection_of(session, model)
         database = Connected(connection)
         with database.restoring(connection.in_transaction):
             database.bypass()
@@ -287,35 +404,6 @@ def _blocking(session: Session | scoped_session[Any] | sa.Connection, async_form
 def _unscoped(session: Any) -> Any:
     # `async_scoped_session` cannot be imported without greenlet.
     return session() if callable(session) and hasattr(type(session), "remove") else session
-
-
-def _acquire(connection: sa.Connection, request: Request) -> None:
-    if request.is_pending and is_autocommit(connection):
-        raise outside_transaction("use a connection without the isolation level AUTOCOMMIT")
-    driver = connection.connection.driver_connection
-    # A driver that prepares each text cannot take several statements in one.
-    takes_scripts = connection.dialect.driver.startswith("psycopg") and getattr(driver, "prepare_threshold", None) != 0
-
-    def execute(sql: str, values: Sequence[object] | None) -> sa.CursorResult[Any]:
-        named = {f"key_{number}": value for number, value in enumerate(values or (), 1)}
-        return connection.execute(sa.text(sql), named) if named else connection.exec_driver_sql(sql)
-
-    def send(statements: Sequence[Statement]) -> str:
-        *earlier, last = statements
-        if earlier and takes_scripts:  # but SQLAlchemy would return the result of the first
-            earlier = [Statement("; ".join(sql for sql, _ in earlier))]
-        for statement in earlier:
-            execute(*statement).close()
-        return str(execute(*last).scalar())
-
-    request.acquire_through(driver, send, _wait_for, Style(":key_{}", takes_scripts))
-
-
-def _wait_for(turn: Turn) -> None:
-    """Wait without blocking the event loop, if this code runs below `run_sync`."""
-    if turn.was_queued:
-        current = getattr(sys.modules.get("greenlet"), "getcurrent", object)()
-        await_only(turn.wait_async()) if hasattr(current, "__sqlalchemy_greenlet_provider__") else turn.wait()
 
 
 def _flush(session: Session | sa.Connection) -> None:

@@ -61,8 +61,10 @@ mod _native {
         scheduled::{Schedule, TickRun, Timer},
         spans::seconds,
         store::close_all,
-        tables::{Statements, advisory_key, fence_setting, migrate, shared_statements},
-        values::{CellTurn, Leaders, Turn, Work, cell_turn, kept, leaders, once, once_per, read_cell, set_cell},
+        tables::{Statements, advisory_key, fence_setting, migrate, quoted_table, shared_statements},
+        values::{
+            CellTurn, Leaders, Turn, Work, cell_turn, kept, leaders, once, once_per, payload_bytes, read_cell, set_cell,
+        },
     };
 
     #[pymodule_export]

@@ -257,6 +257,24 @@ impl TickRun {
         Call::new(finish).finishing()
     }
 
+    /// Records a failure, but leaves the tick done, because the work has run and only a check after it has failed.
+    fn finish_refused(&self) -> Call {
+        let run = taken(&self.run).ok();
+        let finish = async move {
+            match run {
+                Some(Run { turn, lease, stage: Stage::Started(recording) }) if lease.check().is_ok() => {
+                    let _ = turn.finish(Outcome::Succeeded).await; // the caller gets the check's own error
+                    let reason = "the work has run, but Fencepost has refused the way in which it ended";
+                    recording.because(Some(reason)).finish(Outcome::Failed, None).await;
+                    Ok(())
+                }
+                Some(run) => run.finish(false).await,
+                None => Ok(()),
+            }
+        };
+        Call::new(finish).finishing()
+    }
+
     /// Like `finish(False)`, for work that this host's own shutdown has ended. A job with several attempts gets this
     /// one back.
     fn finish_stopped(&self, has_returned: bool) -> Call {

@@ -5,9 +5,12 @@ use std::collections::BTreeMap;
 use fencepost::{
     Error, ErrorKind, LockName, Namespace, config,
     error::Operation,
-    patterns::fenced::{
-        postgres,
-        setting::{self, Mode},
+    patterns::{
+        fenced::{
+            postgres,
+            setting::{self, Mode},
+        },
+        request_sql,
     },
     registry,
     url::StoreUrl,
@@ -105,7 +108,20 @@ pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
         ("lock_wait", postgres::LOCK_WAIT),
         ("lock_answer", postgres::LOCK_ANSWER),
     ];
-    statements.into_iter().map(|(name, statement)| (name, statement.text())).collect()
+    let of_requests = [
+        ("create", request_sql::CREATE),
+        ("begin", request_sql::BEGIN),
+        ("keep", request_sql::KEEP),
+        ("clean", request_sql::CLEAN),
+    ];
+    let of_requests = of_requests.into_iter().map(|(name, statement)| (name, statement.text()));
+    statements.into_iter().map(|(name, statement)| (name, statement.text())).chain(of_requests).collect()
+}
+
+/// The name of a table of keys, as it stands for `{table}` in a shared statement.
+#[pyfunction]
+pub(crate) fn quoted_table(py: Python<'_>, name: &str) -> PyResult<String> {
+    request_sql::checked_table(name).map_err(|problem| errors::invalid(py, problem))
 }
 
 /// The key of PostgreSQL's advisory lock for this name.

@@ -158,6 +158,13 @@ fn request(locks: &Locks<Efficiency>, key: &str, payload: Option<Payload>) -> Re
     }
 }
 
+/// The bytes that stand for a payload of JSON in every language, or `None` for `null`.
+#[pyfunction]
+pub(crate) fn payload_bytes(py: Python<'_>, json: &str) -> PyResult<Option<Vec<u8>>> {
+    let bytes = parsed::<Box<RawValue>>(json).and_then(|payload| fencepost::once::payload_bytes(&payload));
+    bytes.map_err(|error| errors::raised(py, &error))
+}
+
 /// Returns a `Turn` if the caller has the turn of this period, and otherwise `None`.
 #[pyfunction]
 pub(crate) fn once_per(client: &Client, name: String, period: Span) -> Call {

@@ -19,6 +19,7 @@ from django.http import HttpResponse, JsonResponse
 from django.urls import path
 
 import fencepost
+from fencepost.django import transaction_once
 
 URL = urlsplit(os.environ["DATABASE"])
 PLACE = {"NAME": URL.path[1:], "USER": URL.username, "PASSWORD": URL.password, "HOST": URL.hostname, "PORT": URL.port}
@@ -35,7 +36,7 @@ app = get_asgi_application
 
 
 class Payment(models.Model):  # type: ignore[misc]
-    key = models.TextField(primary_key=True)
+    id = models.AutoField(primary_key=True)
     receipt = models.TextField()
 
     class Meta:
@@ -53,6 +54,7 @@ def sync_only(get_response: Any) -> Any:
 
 NAMES = {"HttpResponse": HttpResponse, "JsonResponse": JsonResponse, "login_required": login_required, "re": re}
 NAMES |= {"Payment": Payment, "fencepost": fencepost, "quote": quote, "transaction": transaction}
+NAMES |= {"transaction_once": transaction_once}
 locks = fencepost.open(lazy=True)
 pay = run(recipe("Charge once in a Django view"), locks=locks, charge=provider.charge, **NAMES)["pay"]
 
@@ -76,7 +78,7 @@ async def shielded(request: Any) -> Any:
             await step()
         for _ in range(10):
             await step()
-        await Payment.objects.acreate(key=key, receipt=receipt)
+        await Payment.objects.acreate(receipt=receipt)
         return receipt
 
     try:

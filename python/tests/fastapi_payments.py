@@ -16,10 +16,10 @@ import sqlalchemy as sa
 from conftest import Servers, recipe, run
 from fastapi.responses import StreamingResponse
 from sqlalchemy import orm
-from sqlalchemy.dialects import postgresql
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
 import fencepost
+from fencepost.sqlalchemy import create_once_table, create_once_table_async, transaction_once_async
 
 
 def current_user(user: Annotated[str, fastapi.Header()] = "1") -> SimpleNamespace:
@@ -33,7 +33,8 @@ NAMES = {
     "StreamingResponse": StreamingResponse,
     "contextlib": contextlib,
     "fencepost": fencepost,
-    "postgresql": postgresql,
+    "create_once_table_async": create_once_table_async,
+    "transaction_once_async": transaction_once_async,
     "quote": quote,
     "re": re,
 }
@@ -45,7 +46,7 @@ class Base(orm.DeclarativeBase):
 
 class Payment(Base):
     __tablename__ = "payments"
-    key: orm.Mapped[str] = orm.mapped_column(primary_key=True)
+    id: orm.Mapped[int] = orm.mapped_column(primary_key=True)
     receipt: orm.Mapped[str]
 
 
@@ -54,13 +55,16 @@ def database(servers: Servers) -> Iterator[sa.Engine]:
     address = sa.make_url(servers["postgres"].url).set(drivername="postgresql+psycopg", query={})
     engine = sa.create_engine(address, poolclass=sa.NullPool)
     Base.metadata.create_all(engine)
+    create_once_table(engine)
     yield engine
+    with engine.begin() as connection:
+        connection.exec_driver_sql("DROP TABLE fencepost_requests")
     Base.metadata.drop_all(engine)
 
 
 def payments(database: sa.Engine) -> Any:
     with database.connect() as connection:
-        return connection.scalar(sa.select(sa.func.count(Payment.key)))
+        return connection.scalar(sa.select(sa.func.count(Payment.id)))
 
 
 def site(program: str, locks: fencepost.Locks, database: sa.URL, charge: Any) -> Any:

@@ -202,3 +202,28 @@ def test_errors_name_the_mistake(redis_locks: fencepost.Locks) -> None:
         pass
     with pytest.raises(TypeError, match="the label 'order'"):
         redis_locks.lock("a", labels={"order": 42})  # type: ignore[dict-item]
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("kind", ["permit", "reader"])
+def test_a_request_does_not_look_at_all_other_holds(
+    fencepost_store: MemoryStore, kind: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    locks, looks = fencepost_store.locks, []
+    monkeypatch.setattr(fencepost.Lease, "_lasts", lambda _: looks.append(1) or True)  # type: ignore[func-returns-value]
+    request = locks.semaphore(kind, 50) if kind == "permit" else locks.read_write(kind).read()
+    leases = [request.acquire() for _ in range(50)]
+    assert len(looks) < 50
+    with pytest.raises(fencepost.LockWarning, match="deadlock"):
+        (request if kind == "permit" else locks.lock(kind)).acquire()
+    assert all(lease.release() for lease in leases)
+
+
+@pytest.mark.quick
+def test_an_endless_list_of_names_is_refused(fencepost_store: MemoryStore) -> None:
+    def names() -> Iterator[str]:
+        yield from map(str, range(2000))
+        pytest.fail("it reads on")
+
+    with pytest.raises(fencepost.Invalid, match="more than 1000"):
+        fencepost_store.locks.several(names()).acquire()

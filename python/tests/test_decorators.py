@@ -10,9 +10,11 @@ from typing import Any
 from uuid import UUID
 
 import pytest
+from test_schedules import DAILY
 from typing_extensions import assert_type
 
 import fencepost
+from fencepost._decorators import OncePer
 from fencepost.testing import MemoryStore
 
 
@@ -69,6 +71,63 @@ def test_a_name_that_would_skip_other_arguments_is_refused_with_the_lines_to_wri
             return "sent"
 
     assert Report().send() == "sent"
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("kind", ["once_per", "on_schedule"])
+def test_an_unnamed_job_does_not_skip_one_object_for_another(fencepost_store: MemoryStore, kind: str) -> None:
+    def job(*name: str) -> OncePer:
+        locks = fencepost_store.locks
+        return locks.once_per("1d", *name) if kind == "once_per" else locks.on_schedule(DAILY, *name)
+
+    class User:
+        def __init__(self, id: int = 0) -> None:
+            self.id = id
+
+        @job()
+        def digest(self) -> str:
+            self.id += 100
+            return "sent"
+
+        @job()
+        async def later(self) -> str:
+            return "sent"
+
+        @classmethod
+        @job()
+        def report(cls) -> str:
+            return "sent"
+
+        @job("all users")
+        def named(self) -> str:
+            return "sent"
+
+    class Admin(User):
+        pass
+
+    def of_tenant(tenant: str) -> Any:
+        @job()
+        def clean() -> str:
+            return "sent" * bool(tenant)
+
+        return clean
+
+    own = f"{__name__}.{User.__qualname__}"
+    ann = User(1)
+    calls: list[tuple[Any, Any, str]] = [
+        (lambda: User(1).digest(), User(2).digest, f'name_from="{own}.digest/{{self.id}}"`.*`name="{own}.digest"'),
+        (lambda: asyncio.run(ann.later()), lambda: asyncio.run(Admin(1).later()), "__class__.__name__"),
+        (User.report, Admin.report, "{cls.__name__}"),
+        (lambda: of_tenant("a")(), of_tenant("b"), 'clean/{tenant}"'),
+    ]
+    for first, other, advice in calls:
+        assert [first(), first()] == ["sent", None], "one object, or one that is built anew, needs no name"
+        for _ in range(2):
+            with pytest.raises(fencepost.Invalid, match=advice):
+                other()
+    assert [User(1).named(), User(2).named()] == ["sent", None]
+    fencepost_store.advance("1d")
+    assert User(3).digest() == "sent", "a call that is due skips nobody"
 
 
 def test_a_wrong_decorator_fails_where_it_is_written(redis_locks: fencepost.Locks) -> None:

@@ -61,7 +61,7 @@ class Shop:
 
 
 def payments_with(option: str) -> str:
-    return recipe("Charge once").replace("wait=10", f"wait=10, {option}")
+    return recipe("Charge once").replace("payload=body", f"payload=body, {option}")
 
 
 def test_a_cancelled_handler_finishes_its_charge(redis_locks: fencepost.Locks, database: sa.Engine) -> None:

@@ -30,7 +30,7 @@ def test_a_body_that_would_run_after_the_release_is_refused(redis_locks: fencepo
     with pytest.raises(fencepost.Invalid, match="without the lock"):
         redis_locks.exclusive()(contextlib.contextmanager(steps))()
     with pytest.raises(fencepost.Invalid, match="has not run"):
-        redis_locks.once("steps", steps)
+        redis_locks.once("steps", contextlib.contextmanager(steps))
     assert redis_locks.exclusive()(functools.wraps(steps)(lambda: list(steps())))() == [1]
 
 
@@ -137,8 +137,8 @@ def test_asynchronous_work_that_has_not_run_is_not_done(redis_locks: fencepost.L
 
     async def main() -> None:
         with pytest.raises(fencepost.Invalid, match="has not run"):
-            await redis_locks.aio.once("pay", steps)  # type: ignore[arg-type]
-        assert await redis_locks.aio.once("pay", lambda: asyncio.sleep(0, "paid")) == "paid"
+            redis_locks.once("pay", steps)
+        assert await redis_locks.aio.once("pay", steps) == [1]  # type: ignore[arg-type]
 
     asyncio.run(main())
 

@@ -93,17 +93,22 @@ def test_a_decoder_that_fails_leaves_the_result_stored(once: Call, caplog: pytes
 
 def test_the_blocking_form_refuses_a_task_since_that_can_still_fail(locks: fencepost.Locks) -> None:
     async def main() -> None:
-        with pytest.raises(fencepost.Invalid, match=r"key is free.*locks\.aio\.once"):
+        with pytest.raises(fencepost.Invalid, match=r"locks\.aio\.once.*stays taken"):
             await locks.once("a", lambda: asyncio.create_task(asyncio.sleep(0)))
 
     asyncio.run(main())
-    assert locks.once("a", lambda: "second") == "second"
+    assert status_of(locks.once, "a", pytest.fail) == 410, "the task has begun, so a retry must not start another"
 
 
-def test_work_that_returns_a_future_is_done_only_if_that_has_succeeded(once: Call) -> None:
+def test_work_that_returns_a_future_runs_again_only_if_that_has_failed(once: Call) -> None:
     future: Future[int] = Future()
-    with pytest.raises(fencepost.Invalid, match=r"key is free.*wait for its result"):
-        once("a", lambda: future)
+    with pytest.raises(fencepost.Invalid, match="still running"):
+        once("running", lambda: future)
+    assert status_of(once, "running", pytest.fail) == 410
+    failed: Future[int] = Future()
+    failed.set_exception(OSError())
+    with pytest.raises(fencepost.Invalid, match="key is free"):
+        once("a", lambda: failed)
     future.set_result(1)
     assert once("a", lambda: future) is future
     with pytest.raises(fencepost.NoResult):
@@ -121,17 +126,49 @@ def test_work_that_returns_a_generator_expression_is_done(once: Call) -> None:
     assert charge.call_count == 1
 
 
-def test_the_refusal_of_a_generator_says_that_a_retry_repeats_the_work(once: Call) -> None:
-    def lines() -> Iterator[str]:
-        yield "a"
+def test_lazy_work_is_run_before_it_counts_as_done(once: Call) -> None:
+    charge = mock.Mock(return_value="paid")
 
-    for work in (lines, lambda: iter(lines())):
-        with pytest.raises(fencepost.Invalid, match="the key is free, and a retry repeats"):
-            once("a", work)
+    def lines() -> Iterator[str]:
+        yield charge()
+
+    for key, work in {"generator": lines, "map": lambda: map(charge, "a")}.items():
+        assert [once(key, work), once(key, work)] == [["paid"]] * 2
+    assert charge.call_count == 2
+
+
+def test_a_forgotten_await_repeats_no_charge(locks: fencepost.Locks) -> None:
+    charge = mock.Mock(return_value="paid")
+
+    async def work() -> object:
+        return asyncio.sleep(0, charge())
+
+    assert [asyncio.run(locks.aio.once("a", work)) for _ in range(2)] == ["paid"] * 2
+    assert charge.call_count == 1
+    assert asyncio.run(locks.aio.exclusive("b")(work)()) == "paid"
+
+
+def test_an_observable_is_neither_stored_nor_released_as_done(once: Call, locks: fencepost.Locks) -> None:
+    class Observable:
+        subscribe = pytest.fail
+
+    with pytest.raises(fencepost.Invalid, match="has not run; the key is free"):
+        once("a", Observable)
+    assert once("a", lambda: 1) == 1
+    with pytest.raises(fencepost.Invalid, match="Observable"):
+        locks.exclusive("b")(lambda: Observable())()
+
+
+def test_sets_and_bytes_are_stable_payloads(once: Call) -> None:
+    seats, backwards = [8, 0, 16], [16, 0, 8]  # they collide, so the order in a set depends on their arrival
+    assert list(set(seats)) != list(set(backwards))
+    for same in (set(seats), frozenset(backwards), [0, 16, 8]):
+        assert once("a", lambda: 1, payload={"seats": same, "scan": b"\xff" * 300_000}) == 1
+    assert status_of(once, "a", pytest.fail, payload={"seats": set(seats), "scan": b"\xfe" * 300_000}) == 422
 
 
 def test_a_payload_is_bytes_or_json(once: Call) -> None:
-    for payload in ({"a"}, object(), [float("nan")]):
+    for payload in ({object()}, object(), [float("nan")]):
         with pytest.raises(fencepost.Invalid, match="JSON"):
             once("a", lambda: 2, payload=payload)
     for same in ("a", b"a", bytearray(b"a"), memoryview(b"a")):

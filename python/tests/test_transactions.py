@@ -3,22 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import functools
 import threading
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, cast
 
-import fastapi
 import pytest
 import redis
 import sqlalchemy as sa
 from asgiref.sync import async_to_sync, sync_to_async
 from conftest import python
 from django.db import transaction
-from fastapi.testclient import TestClient
 from shops import Base, Order, Shop
 from sqlalchemy.orm import Session
 from test_schedules import DAILY
@@ -73,7 +72,9 @@ def test_nothing_begins_inside_atomic_unless_it_protects_no_rows(fencepost_store
     runs: list[int] = []
     call = functools.partial(FORMS[form], fencepost_store.locks, lambda: runs.append(1))
     with transaction.atomic():
-        with pytest.raises(fencepost.Invalid, match=r"non_atomic_requests.*`in_transaction=True`"):
+        with pytest.raises(
+            fencepost.Invalid, match=r"django.transaction_.*on_commit.*non_atomic_requests.*`in_transaction=True`"
+        ):
             call()
         assert not runs
         call(in_transaction=True)
@@ -163,8 +164,99 @@ def test_work_fails_if_it_leaves_its_writes_uncommitted(
     with pytest.raises(fencepost.Invalid, match=r"`session.commit\(\)`.*`in_transaction=True`"):
         call(add)
     session.rollback()
-    call(add, in_transaction=True)  # the refused work has not counted as done
+    fencepost_store.advance("2d")
+    call(add, in_transaction=True)
     assert session.get_one(Order, 42).total == 1
+
+
+@pytest.mark.parametrize("place", ["itself", "an inner lock"])
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("form", ["once", "once_per", "job"])
+def test_a_refusal_after_the_work_repeats_no_charge(
+    fencepost_store: MemoryStore, session: Session, form: str, is_async: bool, place: str
+) -> None:
+    locks, charges = fencepost_store.locks, []
+
+    def work() -> None:
+        with locks.lock("inner", wait=0) if place == "an inner lock" else contextlib.nullcontext():
+            charges.append(1)
+            session.add(Order(id=43, total=0))
+
+    async def later() -> None:
+        work()
+
+    def call() -> object:
+        return asyncio.run(cast(Any, FORMS[form](locks.aio, later))) if is_async else FORMS[form](locks, work)
+
+    with pytest.raises(fencepost.Invalid, match="its work has run"):
+        call()
+    session.rollback()
+    if form == "once":
+        with pytest.raises(fencepost.NoResult) as retry:
+            call()
+        assert retry.value.http_status == 410
+    else:
+        assert call() is None
+    assert charges == [1]
+
+
+def test_a_refused_leader_does_not_begin_again(fencepost_store: MemoryStore, session: Session) -> None:
+    def again(_error: Exception) -> None:
+        pytest.fail("it would campaign again")
+
+    with pytest.raises(fencepost.Invalid, match="its work has run"):
+        fencepost_store.locks.lead("a", lambda _: session.add(Order(id=43, total=0)), on_error=again)
+
+
+@pytest.mark.parametrize("autoflush", [False, True])
+@pytest.mark.parametrize("form", ["exclusive", "once"])
+@pytest.mark.parametrize("change", ["added", "changed", "deleted"])
+def test_changes_from_before_the_work_do_not_count(
+    fencepost_store: MemoryStore, session: Session, change: str, form: str, autoflush: bool
+) -> None:
+    def read() -> None:
+        session.scalar(sa.select(Order.total))
+
+    def write() -> None:
+        session.add(Order(id=44, total=0))
+        read()
+
+    session.autoflush = autoflush
+    CHANGES[change](session, session.get_one(Order, 42))
+    FORMS[form](fencepost_store.locks, read)
+    session.rollback()
+    CHANGES[change](session, session.get_one(Order, 42))
+    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
+        FORMS["exclusive"](fencepost_store.locks, write)
+
+
+@pytest.mark.parametrize("thread", ["pooled", "plain"])
+@pytest.mark.parametrize("goes_on", [False, True])
+def test_a_thread_counts_only_once_it_has_finished(
+    fencepost_store: MemoryStore, session: Session, thread: str, goes_on: bool
+) -> None:
+    has_written, may_end = threading.Event(), threading.Event()
+
+    def background() -> None:
+        session.execute(sa.update(Order).values(total=1))
+        has_written.set()
+        assert not goes_on or may_end.wait(60)
+
+    def work() -> None:
+        inherited = functools.partial(contextvars.copy_context().run, background)
+        if thread == "pooled":
+            wait: Callable[[], object] = pool.submit(inherited).result
+        else:
+            (plain := threading.Thread(target=inherited)).start()
+            wait = plain.join
+        has_written.wait(60) if goes_on else wait()
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            with contextlib.nullcontext() if goes_on else pytest.raises(fencepost.Invalid):
+                fencepost_store.locks.once("a", work)
+        finally:
+            may_end.set()
 
 
 CHANGES: dict[str, Callable[[Session, Order], object]] = {
@@ -172,6 +264,7 @@ CHANGES: dict[str, Callable[[Session, Order], object]] = {
     "commented": lambda session, _: session.execute(sa.text("-- one\n/* two */ update orders set total = total + 1")),
     "flushed": lambda session, _: session.add(Order(id=43, total=0)) or session.flush(),  # type: ignore[func-returns-value]
     "added": lambda session, _: session.add(Order(id=43, total=0)),
+    "bulk": lambda session, _: session.bulk_insert_mappings(Order, [{"id": 43, "total": 0}]),
     "changed": lambda _, order: setattr(order, "total", 1),
     "deleted": lambda session, order: session.delete(order),
 }
@@ -234,39 +327,13 @@ def test_the_writes_of_other_work_do_not_count(fencepost_store: MemoryStore, ses
         assert pool.submit(lease.release).result()
 
 
-@pytest.mark.parametrize("commits", [False, True])
-def test_a_fastapi_dependency_sees_the_writes_of_a_blocking_endpoint(
-    fencepost_store: MemoryStore, session: Session, commits: bool
-) -> None:
-    def load() -> Iterator[Order]:
-        yield session.get_one(Order, 42)
-        session.commit()
-
-    async def lock() -> AsyncIterator[None]:
-        async with fencepost_store.locks.aio.lock("a"):
-            yield
-
-    app = fastapi.FastAPI()
-    loaded, locked = fastapi.Depends(load), fastapi.Depends(lock, scope="function")
-
-    @app.post("/")
-    def endpoint(order: Any = loaded, _lock: None = locked) -> None:
-        order.total += 1
-        if commits:
-            session.commit()
-
-    assert TestClient(app, raise_server_exceptions=False).post("/").status_code == (200 if commits else 500)
-    session.rollback()
-    assert session.get_one(Order, 42).total == commits
-
-
 def test_a_session_inside_a_connections_transaction_commits_only_in_a_test() -> None:
     def work(locks: fencepost.Locks) -> None:
         with sa.create_engine("sqlite://").begin() as connection, Session(connection) as session:
             Base.metadata.create_all(connection)
             locks.exclusive("a")(lambda: (session.add(Order(id=42, total=0)), session.commit()))()  # type: ignore[func-returns-value]
 
-    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
+    with pytest.raises(fencepost.Invalid, match=r"`connection.commit\(\)`.*`fencepost_store`"):
         work(fencepost.open("memory:outer-transaction"))
     with MemoryStore() as store:
         work(store.locks)
@@ -278,6 +345,35 @@ def test_a_connection_with_autocommit_has_no_transaction(fencepost_store: Memory
         with fencepost_store.locks.lock("a"):
             Base.metadata.create_all(connection)
             connection.execute(sa.delete(Order))
+
+
+def test_sqlalchemys_recipe_for_sqlite_has_transactions(fencepost_store: MemoryStore) -> None:
+    engine = sa.create_engine("sqlite://", connect_args={"isolation_level": None})
+    sa.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
+    Base.metadata.create_all(engine)
+    with (
+        engine.connect() as connection,
+        pytest.raises(fencepost.Invalid, match=r"`connection.commit\(\)`"),
+        fencepost_store.locks.lock("a"),
+    ):
+        connection.execute(sa.delete(Order))
+
+
+def test_sqlalchemy_is_watched_if_it_is_first_imported_under_the_lock() -> None:
+    ended = python("""
+        import fencepost
+        try:
+            with fencepost.open("memory:a").lock("a"):
+                from sqlalchemy import Column, Integer, create_engine, orm
+                class Row(orm.declarative_base()):
+                    __tablename__ = "rows"
+                    id = Column(Integer, primary_key=True)
+                session = orm.Session(create_engine("sqlite://"))
+                session.add(Row())
+        except fencepost.Invalid:
+            print("refused", type(orm.__loader__).__name__)
+    """)
+    assert ended.stdout == "refused SourceFileLoader\n"
 
 
 def test_a_lock_imports_no_framework_and_needs_no_settings() -> None:

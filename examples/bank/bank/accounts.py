@@ -7,8 +7,8 @@ from sqlalchemy import func, select
 
 from bank.database import locks, new_session
 from bank.logins import CurrentUser
-from bank.models import Account, Transfer
-from fencepost.sqlalchemy import bypass_async, fenced_async, transaction_lock_async
+from bank.models import Account
+from fencepost.sqlalchemy import bypass_async, fenced_async, transaction_lock_async, transaction_once_async
 
 router = APIRouter()
 
@@ -45,12 +45,11 @@ async def transfer(user: CurrentUser, key: Key, source: Number, target: Number, 
         payee = await session.get_one(Account, target)
         if payer.owner != user.name:
             raise HTTPException(403, "this is not your account")
-        if earlier := await session.get(Transfer, (source, key)):
-            if (earlier.target, earlier.amount) != (target, amount):
-                raise HTTPException(422, "another transfer has used this key")
-            return
-        if payer.balance < amount:
-            raise HTTPException(409, "the balance is too low")
-        payer.balance -= amount
-        payee.balance += amount
-        session.add(Transfer(source=source, key=key, target=target, amount=amount))
+
+        async def move() -> None:
+            if payer.balance < amount:
+                raise HTTPException(409, "the balance is too low")
+            payer.balance -= amount
+            payee.balance += amount
+
+        await transaction_once_async(session, f"transfer/{source}/{key}", move, payload=[target, amount])

@@ -30,6 +30,8 @@ app.include_router(accounts.router)
 @app.exception_handler(fencepost.Error)
 async def explain(_request: Request, error: fencepost.Error) -> JSONResponse:
     """Ask for a retry. After `CommitUnknown`, the key keeps it from moving money twice."""
+    if error.http_status:  # the key is in use, or was sent with another request
+        return JSONResponse({"detail": str(error)}, error.http_status)
     if isinstance(error, fencepost.MissingRow):
         return JSONResponse({"detail": f"{error.lock} does not exist"}, 404)
     rolled_back = (fencepost.Busy, fencepost.Lost, fencepost.Stale, fencepost.Unavailable)

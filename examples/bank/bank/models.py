@@ -35,13 +35,3 @@ class Account(Base):
     id: Mapped[int] = mapped_column(primary_key=True)
     owner: Mapped[str] = mapped_column(ForeignKey("users.name"))
     balance: Mapped[int]
-
-
-class Transfer(Base):
-    """A transfer that was made. The client chooses its key, and the lock of the source account protects it."""
-
-    __tablename__ = "transfers"
-    source: Mapped[int] = mapped_column(primary_key=True)
-    key: Mapped[str] = mapped_column(primary_key=True)
-    target: Mapped[int]
-    amount: Mapped[int]

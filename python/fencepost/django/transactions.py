@@ -1,11 +1,11 @@
-"""Locks inside a transaction, and transactions that write to fenced tables."""
+"""Locks and idempotency keys inside a transaction, and transactions that write to fenced tables."""
 
 from __future__ import annotations
 
 import contextlib
 import functools
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, router, transaction
 
@@ -15,8 +15,17 @@ from fencepost._options import Span
 from fencepost._outcomes import holding
 from fencepost._overlaps import taking_turn
 from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import Options as OnceOptions
+from fencepost._values import Codec, Plain
 from fencepost.django._rows import Connected, loads_related_rows
+from fencepost.django._savepoints import Atomic
 from fencepost.errors import Invalid
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+Result = TypeVar("Result")
 
 
 def transaction_lock(
@@ -36,6 +45,42 @@ def transaction_lock(
     connection.validate_no_broken_transaction()
     with connection.wrap_database_errors:
         request.acquire(connection.connection)
+
+
+@overload
+def transaction_once(
+    key: str,
+    work: Callable[[], Result],
+    *,
+    codec: Codec[Result],
+    using: str = DEFAULT_DB_ALIAS,
+    **options: Unpack[OnceOptions],
+) -> Result: ...
+@overload
+def transaction_once(
+    key: str, work: Callable[[], Plain], *, using: str = DEFAULT_DB_ALIAS, **options: Unpack[OnceOptions]
+) -> Plain: ...
+@overload
+def transaction_once(
+    key: str, work: Callable[[], object], *, using: str = DEFAULT_DB_ALIAS, **options: Unpack[OnceOptions]
+) -> Any: ...
+def transaction_once(key: str, work: Callable[[], object], *, using: str = DEFAULT_DB_ALIAS, **options: Any) -> Any:
+    """Do `work` once for `key` in the open PostgreSQL transaction, and give its result to each later call.
+
+    The key and the result commit or roll back with the work's writes, so no crash can repeat those. If the work raises,
+    its writes are undone, the key is free, and the transaction can go on. Don't commit in the work. The call needs no
+    store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
+
+    `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`. Call it inside `atomic` or `fenced`.
+    """
+    return TransactionOnce(Atomic(connections[using]), key, **options).run_blocking(work)
+
+
+def create_once_table(table: str = DEFAULT_TABLE, *, using: str = DEFAULT_DB_ALIAS) -> None:
+    """Create the table of `transaction_once`, unless it exists. Call it in a migration, with `RunPython`."""
+    with connections[using].cursor() as cursor:
+        cursor.execute(create_statement(connections[using].vendor, table))
 
 
 @contextlib.contextmanager

@@ -7,6 +7,7 @@ from typing import Any
 from django.core.management.commands import flush
 from django.db import connections
 
+from fencepost._transaction_once import DEFAULT_TABLE
 from fencepost.django import bypass
 
 # The first part of the names of the triggers and tables that belong to each fenced table.
@@ -17,13 +18,11 @@ _MYSQL_PREFIXES = (
 
 
 class Command(flush.Command):  # type: ignore[misc]
-    """Django's command, also for fenced tables."""
+    """Django's command, also for fenced tables and the keys of `transaction_once`."""
 
     def handle(self, **options: Any) -> None:
         """Empty the tables with a bypass, and forget the fences of their rows: keys and fences may begin again."""
         connection = connections[options["database"]]
-        if connection.vendor not in ("postgresql", "mysql"):
-            return super().handle(**options)  # type: ignore[no-any-return]
         execute = connection.ops.execute_sql_flush
 
         def with_bypass(statements: list[str]) -> None:
@@ -31,6 +30,8 @@ class Command(flush.Command):  # type: ignore[misc]
                 execute(statements)  # on PostgreSQL, TRUNCATE also removes the tombstones
             if connection.vendor == "mysql":
                 _forget_fences(connection)
+            elif DEFAULT_TABLE in connection.introspection.table_names():
+                execute([f"DELETE FROM {DEFAULT_TABLE}"])  # its results are about rows that are gone
 
         # Only this step: the command may first ask the user, and afterwards it runs the handlers of `post_migrate`.
         connection.ops.execute_sql_flush = with_bypass

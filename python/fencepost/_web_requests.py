@@ -1,0 +1,132 @@
+"""Locks in the parts of a FastAPI request that surround the endpoint.
+
+A dependency ends, and a background task runs, when the response is made or even sent. An error there would only make
+the session's dependency roll back what the client has heard is done. So such a lock stays held until the commit.
+
+We recognize these places by their frames, since no framework tells a library where it runs. That costs time only once a
+lock is about to end before its writes.
+"""
+
+from __future__ import annotations
+
+import ast
+import asyncio
+import functools
+import inspect
+import itertools
+import linecache
+import sys
+from collections.abc import Callable
+from types import FrameType
+from typing import Any
+
+from fencepost._callers import pool_job, stack
+from fencepost._holds import entering_frames, is_generator
+from fencepost._tasks import awaited_by
+
+# In seconds. The usual request ends right after its commit, and we hear of that at once.
+_POLL_INTERVAL = 0.01
+_AFTER_ENDPOINT = ("starlette.background", "starlette.responses")
+
+
+class AnsweredRequest:
+    """An ASGI request whose endpoint has returned."""
+
+    def __init__(self, task: asyncio.Task[Any], frames: list[FrameType]) -> None:
+        self._task = task
+        # A test's client calls the application in its own task, which outlasts the request. So we also watch the
+        # outermost application's frame, unless a generator around it hides that from `awaited_by`.
+        self._frame = next(filter(_is_application, reversed(frames)), None)
+        outer = itertools.dropwhile(_is_coroutine, frames[frames.index(self._frame) :] if self._frame else ())
+        if any(map(is_generator, itertools.islice(outer, 1))):
+            self._frame = None
+
+    @classmethod
+    def current(cls) -> AnsweredRequest | None:
+        """Return the request that the running code belongs to, if its endpoint has returned."""
+        loop = asyncio._get_running_loop()
+        task = asyncio.current_task(loop) if loop else _task_of_thread()
+        if task is None:
+            return None
+        frames = [*stack(sys._getframe()), *(() if loop else reversed(_frames_of(task)))]
+        holder = next(each for each in frames if _module(each).partition(".")[0] not in ("fencepost", "contextlib"))
+        is_late = any(_module(each) in _AFTER_ENDPOINT or _is_teardown(each) for each in frames)
+        return cls(task, frames) if is_late or _is_application(holder) else None
+
+    def is_running(self) -> bool:
+        """Return whether the request has not ended."""
+        if self._task.done() or self._frame is None:
+            return not self._task.done()
+        return self._frame in stack(sys._getframe()) or self._frame in _frames_of(self._task)
+
+    def call_after(self, is_pending: Callable[[], bool], callback: Callable[[], object]) -> None:
+        """Call back as soon as `is_pending` returns False, or the request has ended."""
+        loop = self._task.get_loop()
+        timer: asyncio.Handle | None = None
+
+        def look(_task: object = None) -> None:
+            nonlocal timer
+            if timer:
+                timer.cancel()
+            self._task.remove_done_callback(look)
+            if is_pending() and self.is_running():
+                self._task.add_done_callback(look)
+                timer = loop.call_later(_POLL_INTERVAL, look)
+            else:
+                callback()
+
+        loop.call_soon_threadsafe(look)
+
+
+def is_held_by_blocking_dependency(frame: FrameType) -> bool:
+    """Return whether the lock that this frame is taking stays held across the `yield` of a plain `def` dependency."""
+    if "anyio" not in sys.modules:
+        return False
+    *frames, outermost = entering_frames(frame)
+    generators = list(filter(is_generator, frames))
+    is_dependency = bool(generators) and _module(outermost).startswith("anyio.")
+    return is_dependency and all(_yields_under_lock(each.f_code.co_filename, each.f_lineno) for each in generators)
+
+
+@functools.lru_cache(256)
+def _yields_under_lock(file: str, line: int) -> bool:
+    """Read the generator's source, since a lock that it releases before its `yield` does no harm."""
+    try:
+        nodes = list(ast.walk(ast.parse("".join(linecache.getlines(file)))))
+    except SyntaxError:  # the file has changed
+        return False
+    first_yield = min((each.lineno for each in nodes if isinstance(each, ast.Yield) and each.lineno >= line), default=0)
+    blocks = [each for each in nodes if isinstance(each, ast.With) and each.lineno <= line <= (each.end_lineno or 0)]
+    releases = [each.lineno for each in nodes if isinstance(each, ast.Attribute) and each.attr == "release"]
+    ends = [*releases, *(each.end_lineno or 0 for each in blocks)]
+    return bool(first_yield) and not any(line <= end < first_yield for end in ends)
+
+
+def _task_of_thread() -> asyncio.Task[Any] | None:
+    """Return the task that waits for this thread of AnyIO."""
+    job = pool_job()
+    for task in asyncio.all_tasks(job.get_loop()) if isinstance(job, asyncio.Future) else ():
+        waits = (each for each in _frames_of(task) if each.f_code.co_name == "run_sync_in_worker_thread")
+        if any(each.f_locals.get("future") is job for each in waits):
+            return task
+    return None
+
+
+def _frames_of(task: asyncio.Task[Any]) -> list[FrameType]:
+    return [frame for each in awaited_by(task) if (frame := getattr(each, "cr_frame", None))]
+
+
+def _is_coroutine(frame: FrameType) -> bool:
+    return bool(frame.f_code.co_flags & inspect.CO_COROUTINE)
+
+
+def _is_teardown(frame: FrameType) -> bool:
+    return frame.f_code.co_name == "__aexit__" and bool(frame.f_back and _module(frame.f_back).startswith("fastapi."))
+
+
+def _is_application(frame: FrameType) -> bool:
+    return {"scope", "receive", "send"} <= set(inspect.getargs(frame.f_code).args)
+
+
+def _module(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__"))

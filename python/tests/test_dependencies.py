@@ -1,0 +1,191 @@
+"""Locks in the dependencies, background tasks and middleware of FastAPI, whose session commits after the endpoint."""
+
+import asyncio
+import contextlib
+import threading
+from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Annotated, Any
+
+import httpx2
+import pytest
+import sqlalchemy as sa
+from conftest import until
+from fastapi import BackgroundTasks, Depends, FastAPI
+from fastapi.testclient import TestClient
+from shops import Base, Order
+from sqlalchemy.orm import Session
+
+import fencepost
+from fencepost.testing import MemoryStore
+
+pytestmark = pytest.mark.quick
+
+
+class Bank:
+    def __init__(self, locks: fencepost.Locks, folder: Path) -> None:
+        self.locks = locks
+        self.app = FastAPI()
+        self.engine = sa.create_engine(f"sqlite:///{folder}/bank", poolclass=sa.NullPool)
+        self.held_at_commit: list[bool] = []
+        Base.metadata.create_all(self.engine)
+        with self.engine.begin() as connection:
+            connection.execute(sa.insert(Order).values(id=42, total=0))
+
+    def session(self) -> Iterator[Session]:
+        with Session(self.engine) as session:
+            yield session
+            threading.Event().wait(0.03)  # time for a wrong release to show
+            self.held_at_commit.append(bool(self.locks.state("a").holders))
+            session.commit()
+
+    async def lock(self) -> AsyncIterator[None]:
+        async with self.locks.aio.lock("a"):
+            yield
+
+    async def acquired(self) -> AsyncIterator[None]:
+        lease = await self.locks.aio.lock("a").acquire()
+        try:
+            yield
+        finally:
+            await lease.release()
+
+    def total(self) -> Any:
+        until(lambda: not self.locks.states())
+        with self.engine.connect() as connection:
+            return connection.scalar(sa.select(Order.total))
+
+
+@pytest.fixture
+def bank(fencepost_store: MemoryStore, tmp_path: Path) -> Bank:
+    return Bank(fencepost_store.locks, tmp_path)
+
+
+@pytest.mark.parametrize("scope", ["request", "function"])
+@pytest.mark.parametrize("form", ["lock", "acquired"])
+def test_a_dependency_keeps_its_lock_until_the_commit(bank: Bank, form: str, scope: Any) -> None:
+    @bank.app.post("/")
+    def deposit(
+        session: Annotated[Session, Depends(bank.session)],
+        _lock: Annotated[None, Depends(getattr(bank, form), scope=scope)],
+    ) -> None:
+        session.get_one(Order, 42).total += 1
+
+    with TestClient(bank.app, raise_server_exceptions=False) as client, ThreadPoolExecutor(4) as threads:
+        assert {response.status_code for response in threads.map(client.post, ["/"] * 12)} == {200}
+        assert bank.total() == 12
+    assert all(bank.held_at_commit)
+
+
+def test_a_lock_that_waits_for_a_commit_ends_with_its_request(bank: Bank, caplog: pytest.LogCaptureFixture) -> None:
+    never_committed = Session(bank.engine)
+
+    @bank.app.post("/", dependencies=[Depends(bank.lock)])
+    async def deposit() -> None:
+        never_committed.get_one(Order, 42).total += 1
+
+    async def main() -> None:  # this client runs all requests in one task
+        async with httpx2.AsyncClient(transport=httpx2.ASGITransport(bank.app), base_url="http://bank") as client:
+            assert [(await client.post("/")).status_code for _ in range(2)] == [200, 200]
+
+    asyncio.run(asyncio.wait_for(main(), 30))
+    never_committed.close()
+    assert bank.total() == 0
+    assert "'a' ends with its request, which has not committed" in caplog.text
+
+
+@pytest.mark.parametrize("form", ["blocking", "async", "once"])
+def test_a_background_task_does_not_undo_its_request(bank: Bank, form: str) -> None:
+    def add(session: Session) -> None:
+        session.get_one(Order, 42).total += 10
+
+    async def add_later(session: Session) -> None:
+        add(session)
+
+    tasks: dict[str, Any] = {
+        "blocking": bank.locks.exclusive("a")(add),
+        "async": bank.locks.exclusive("a")(add_later),
+        "once": lambda session: bank.locks.once("a", lambda: add(session)),
+    }
+
+    @bank.app.post("/")
+    def deposit(session: Annotated[Session, Depends(bank.session)], background: BackgroundTasks) -> None:
+        session.get_one(Order, 42).total += 1
+        background.add_task(tasks[form], session)
+
+    with TestClient(bank.app, raise_server_exceptions=False) as client:
+        assert client.post("/").status_code == 200
+        assert bank.total() == 11
+    assert bank.held_at_commit == [form != "once"]
+
+
+def test_a_middleware_keeps_its_lock_until_an_outer_one_commits(bank: Bank) -> None:
+    @bank.app.post("/")
+    async def deposit() -> None:
+        session.get_one(Order, 42).total += 1
+
+    async def locking(scope: Any, receive: Any, send: Any) -> None:
+        async with bank.locks.aio.lock("a"):
+            await bank.app(scope, receive, send)
+
+    async def committing(scope: Any, receive: Any, send: Any) -> None:
+        await locking(scope, receive, send)
+        await asyncio.sleep(0.05)
+        assert (await bank.locks.aio.state("a")).holders
+        session.commit()
+
+    with Session(bank.engine) as session:
+        assert TestClient(committing).post("/").status_code == 200
+    assert bank.total() == 1
+
+
+def test_an_endpoint_is_still_refused_before_its_response(bank: Bank) -> None:
+    @bank.app.post("/")
+    def deposit(session: Annotated[Session, Depends(bank.session)]) -> None:
+        with bank.locks.lock("a"):
+            session.get_one(Order, 42).total += 1
+
+    assert TestClient(bank.app, raise_server_exceptions=False).post("/").status_code == 500
+    assert bank.total() == 0
+
+
+def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint(bank: Bank) -> None:
+    locks = bank.locks
+
+    def block() -> Iterator[None]:
+        with locks.lock("a"):
+            yield
+
+    def acquired() -> Iterator[None]:
+        lease = locks.lock("a", wait=5).acquire()
+        yield
+        lease.release()
+
+    def wrapped() -> Iterator[None]:
+        with contextlib.contextmanager(block)():
+            yield
+
+    def brief() -> Iterator[None]:
+        with locks.lock("a"):
+            pass
+        lease = locks.lock("a").acquire()
+        lease.release()
+        with contextlib.contextmanager(block)():
+            pass
+        yield
+        with locks.lock("a"):
+            pass
+
+    def without_waiters() -> Iterator[None]:
+        with locks.lock("a", wait=0, in_transaction=True):
+            yield
+
+    for dependency in (block, acquired, wrapped, brief, without_waiters):
+        bank.app.post(f"/{dependency.__name__}", dependencies=[Depends(dependency)])(lambda: None)
+    with TestClient(bank.app) as client:
+        for path in ("/block", "/acquired", "/wrapped"):
+            with pytest.raises(fencepost.Invalid, match=r"`async def`, and write `async with locks.aio.lock"):
+                client.post(path)
+        assert [client.post(path).status_code for path in ("/brief", "/without_waiters")] == [200, 200]
+    assert not locks.states()

@@ -13,9 +13,7 @@ from benchmark.tables import table
 
 DEFAULT_CONNECTIONS = {"postgres": 100, "mariadb": 151}
 
-FULL = Size(
-    clients=7, old_names=100_000, turns=400, keys=500, waiters=100, pooled_clients=100
-)
+FULL = Size(clients=7, old_names=100_000, turns=400, keys=500, waiters=100, pooled_clients=100)
 SMALL = Size(clients=2, old_names=2000, turns=20, keys=100, waiters=3, pooled_clients=0)
 # Room for the application, and for one connection of each small client but not for two.
 SMALL_CONNECTIONS = 52
@@ -43,10 +41,7 @@ ROWS = {
     "idle connections": Row("connections for each idle client", *_at_most(1)),
     "idle statements": Row("statements a second of all idle clients", *_at_most(0)),
     "pooled statements": Row("the same behind PgBouncer", *_at_most(0)),
-    "turn": Row(
-        "buffers for one of the last contended turns beside the snapshot",
-        *_at_most(1500),
-    ),
+    "turn": Row("buffers for one of the last contended turns beside the snapshot", *_at_most(1500)),
     "take": Row(
         "buffers for a take and release through `serve`",
         lambda at_n: 1.5 * at_n + CHECK,
@@ -54,11 +49,7 @@ ROWS = {
     ),
     "rows": Row("most rows in a table under the stream of keys", *_at_most(750)),
     "memory": Row("memory of `serve` with its waiters, MB", *_at_most(100)),
-    "traffic": Row(
-        "traffic for each of these waiters, KB",
-        lambda at_n: 2 * at_n,
-        "twice the count at N",
-    ),
+    "traffic": Row("traffic for each of these waiters, KB", lambda at_n: 2 * at_n, "twice the count at N"),
 }
 
 
@@ -67,13 +58,8 @@ def measure(store: str, *, small: bool = False) -> list[Counts]:
     size = SMALL if small else FULL
     connections = SMALL_CONNECTIONS if small else DEFAULT_CONNECTIONS[store]
     # Each run forks its clients, so it begins in a process without threads.
-    with ProcessPoolExecutor(
-        2 if small else 1, multiprocessing.get_context("spawn")
-    ) as pool:
-        runs = [
-            pool.submit(run, store, size.times(factor), connections)
-            for factor in (1, 10)
-        ]
+    with ProcessPoolExecutor(2 if small else 1, multiprocessing.get_context("spawn")) as pool:
+        runs = [pool.submit(run, store, size.times(factor), connections) for factor in (1, 10)]
         return [each.result() for each in runs]
 
 
@@ -89,19 +75,10 @@ def excesses(runs: list[Counts]) -> list[str]:
 
 def report(runs: dict[str, list[Counts]]) -> str:
     """Return the table for the runs of some stores."""
-    columns = [
-        f"{STORES[store].title}, {size}" for store in runs for size in ("N", "10 N")
-    ]
+    columns = [f"{STORES[store].title}, {size}" for store in runs for size in ("N", "10 N")]
     everything = [counts for both in runs.values() for counts in both]
     rows = (
-        [
-            row.title,
-            *(
-                round(counts[name], 1) if name in counts else ""
-                for counts in everything
-            ),
-            row.in_words,
-        ]
+        [row.title, *(round(counts[name], 1) if name in counts else "" for counts in everything), row.in_words]
         for name, row in ROWS.items()
     )
     return table(["count", *columns, "limit"], rows)

@@ -22,12 +22,7 @@ def connect(url: str) -> Any:
     parts = urlsplit(url)
     if parts.scheme == "postgres":
         return psycopg.connect(url, autocommit=True)
-    address = {
-        "host": parts.hostname,
-        "port": parts.port,
-        "user": parts.username,
-        "database": parts.path[1:],
-    }
+    address = {"host": parts.hostname, "port": parts.port, "user": parts.username, "database": parts.path[1:]}
     return pymysql.connect(**address, autocommit=True, ssl_disabled=True)
 
 
@@ -43,9 +38,7 @@ class Database:
             pass
         for user in ("fleet", "shop"):
             if self.is_postgres:
-                self._run(
-                    f"CREATE ROLE {user} LOGIN; GRANT USAGE ON SCHEMA fencepost TO {user}"
-                )
+                self._run(f"CREATE ROLE {user} LOGIN; GRANT USAGE ON SCHEMA fencepost TO {user}")
             else:
                 self._run(f"CREATE USER {user}")
             tables = "ALL TABLES IN SCHEMA fencepost" if self.is_postgres else "test.*"
@@ -88,19 +81,12 @@ class Database:
         rows = f"WHERE namespace = '{namespace}'"
         for table, change in changes.items():
             self._run(f"UPDATE {self._tables}{table} SET {change} {rows}")
-        return max(
-            self._value(f"SELECT count(*) FROM {self._tables}{table} {rows}")
-            for table in changes
-        )
+        return max(self._value(f"SELECT count(*) FROM {self._tables}{table} {rows}") for table in changes)
 
     def open_snapshot(self) -> Any:
         """Return a connection with a transaction like that of a dump."""
         connection = connect(self._server.url)
-        begin = (
-            "BEGIN ISOLATION LEVEL REPEATABLE READ"
-            if self.is_postgres
-            else "START TRANSACTION"
-        )
+        begin = "BEGIN ISOLATION LEVEL REPEATABLE READ" if self.is_postgres else "START TRANSACTION"
         for statement in (begin, f"SELECT 1 FROM {self._tables}locks LIMIT 1"):
             connection.cursor().execute(statement)
         return connection
@@ -108,62 +94,36 @@ class Database:
     def connections(self) -> int:
         """Count the connections of the fleet."""
         if self.is_postgres:
-            return self._value(
-                "SELECT count(*) FROM pg_stat_activity WHERE usename = 'fleet'"
-            )
-        return self._value(
-            "SELECT count(*) FROM information_schema.processlist WHERE user = 'fleet'"
-        )
+            return self._value("SELECT count(*) FROM pg_stat_activity WHERE usename = 'fleet'")
+        return self._value("SELECT count(*) FROM information_schema.processlist WHERE user = 'fleet'")
 
     def statements(self) -> int:
         """Count the statements of the fleet."""
         if self.is_postgres:
             return self._sum_for_fleet("calls")
-        return self._user_statistic(
-            "select_commands + update_commands + other_commands"
-        )
+        return self._user_statistic("select_commands + update_commands + other_commands")
 
     def buffers(self) -> int:
         """Count how often the fleet's statements have read a page."""
         if self.is_postgres:
             return self._sum_for_fleet("shared_blks_hit + shared_blks_read")
         # MariaDB's global counter also has the reads of its background threads, which vary from run to run.
-        log = Path(
-            *self._run("SELECT @@datadir, @@slow_query_log_file").fetchone()
-        ).read_bytes()
-        entries = (
-            entry
-            for entry in log.split(b"\n# User@Host: ")
-            if entry.startswith(b"fleet[")
-        )
-        pages = sum(
-            int(count)
-            for entry in entries
-            for count in re.findall(rb"\n# Pages_accessed: (\d+)", entry)
-        )
+        log = Path(*self._run("SELECT @@datadir, @@slow_query_log_file").fetchone()).read_bytes()
+        entries = (entry for entry in log.split(b"\n# User@Host: ") if entry.startswith(b"fleet["))
+        pages = sum(int(count) for entry in entries for count in re.findall(rb"\n# Pages_accessed: (\d+)", entry))
         if not pages:
-            raise RuntimeError(
-                "the slow query log counts no pages; that needs MariaDB 10.11.5 or later"
-            )
+            raise RuntimeError("the slow query log counts no pages; that needs MariaDB 10.11.5 or later")
         return pages
 
     def traffic(self) -> int | None:
         """Count the bytes between the fleet and MariaDB. PostgreSQL has no such counter."""
-        return (
-            None
-            if self.is_postgres
-            else self._user_statistic("bytes_sent + bytes_received")
-        )
+        return None if self.is_postgres else self._user_statistic("bytes_sent + bytes_received")
 
     def _sum_for_fleet(self, counter: str) -> int:
-        return self._value(
-            f"SELECT sum({counter}) FROM pg_stat_statements(false) WHERE userid = 'fleet'::regrole"
-        )
+        return self._value(f"SELECT sum({counter}) FROM pg_stat_statements(false) WHERE userid = 'fleet'::regrole")
 
     def _user_statistic(self, counter: str) -> int:
-        return self._value(
-            f"SELECT sum({counter}) FROM information_schema.user_statistics WHERE user = 'fleet'"
-        )
+        return self._value(f"SELECT sum({counter}) FROM information_schema.user_statistics WHERE user = 'fleet'")
 
     def _value(self, query: str) -> int:
         return int(self._run(query).fetchone()[0] or 0)

@@ -58,9 +58,7 @@ def run(store: str, size: Size, connections: int) -> Counts:
         counts = _Load(Database(server), size).run()
     if store == "postgres" and size.pooled_clients:
         pooler = f"max_client_conn={3 * size.pooled_clients + 10}"
-        with start(
-            store, in_memory=True, SERVER_SETTINGS=settings, POOLER_SETTINGS=pooler
-        ) as server:
+        with start(store, in_memory=True, SERVER_SETTINGS=settings, POOLER_SETTINGS=pooler) as server:
             counts["pooled statements"] = _behind_a_pooler(server, size.pooled_clients)
     return dict(counts)
 
@@ -77,10 +75,7 @@ class _Load:
         database.add_old_names(self._size.old_names)
         with application(database.url("shop")) as refused:
             try:
-                self._workers += [
-                    Worker(database.url("fleet"), number)
-                    for number in range(self._size.clients)
-                ]
+                self._workers += [Worker(database.url("fleet"), number) for number in range(self._size.clients)]
                 self._restart()
                 self._deploy()
                 self._rest()
@@ -106,32 +101,20 @@ class _Load:
         workers = self._workers
         for fifth in range(5):
             replaced = range(fifth, len(workers), 5)
-            others = [
-                worker
-                for number, worker in enumerate(workers)
-                if number not in replaced
-            ]
+            others = [worker for number, worker in enumerate(workers) if number not in replaced]
             for worker in others:
                 worker.begin(Client.take_turns, 1)
-            self._counts["lost"] += together(
-                [workers[number] for number in replaced], Client.release
-            )
+            self._counts["lost"] += together([workers[number] for number in replaced], Client.release)
             for number in replaced:
                 workers[number].end()
                 workers[number] = Worker(self._database.url("fleet"), number)
-            self._counts["failed"] += together(
-                [workers[number] for number in replaced], Client.hold
-            )
+            self._counts["failed"] += together([workers[number] for number in replaced], Client.hold)
             self._counts["failed"] += sum(worker.result() for worker in others)
         self._counts["lost"] += together(workers, Client.release)
 
     def _rest(self) -> None:
-        _wait_until(
-            lambda: self._database.connections() <= len(self._workers), IDLE_WITHIN
-        )
-        self._counts["idle connections"] = self._database.connections() / len(
-            self._workers
-        )
+        _wait_until(lambda: self._database.connections() <= len(self._workers), IDLE_WITHIN)
+        self._counts["idle connections"] = self._database.connections() / len(self._workers)
         self._counts["idle statements"] = _idle_statements(self._database.statements)
 
     def _contend_beside_a_snapshot(self) -> None:
@@ -139,24 +122,16 @@ class _Load:
         each = self._size.turns // len(contenders)
         last = each // 10
         with contextlib.closing(self._database.open_snapshot()):
-            self._counts["failed"] += together(
-                contenders, Client.take_turns, each - last
-            )
+            self._counts["failed"] += together(contenders, Client.take_turns, each - last)
             before = self._database.buffers()
             self._counts["failed"] += together(contenders, Client.take_turns, last)
-            self._counts["turn"] = (self._database.buffers() - before) / (
-                last * len(contenders)
-            )
+            self._counts["turn"] = (self._database.buffers() - before) / (last * len(contenders))
 
     def _stream_keys(self) -> None:
         for first in range(0, self._size.keys, KEYS_IN_A_MONTH):
             keys = range(first, first + KEYS_IN_A_MONTH)
-            self._counts["failed"] += together(
-                self._workers[:1], Client.use_new_keys, keys
-            )
-            self._counts["rows"] = max(
-                self._counts["rows"], self._database.let_a_month_pass("stream")
-            )
+            self._counts["failed"] += together(self._workers[:1], Client.use_new_keys, keys)
+            self._counts["rows"] = max(self._counts["rows"], self._database.let_a_month_pass("stream"))
 
     def _take_through(self, service: Service) -> None:
         """Take new names for some seconds. The count includes the cleanup, and any listing of the service."""
@@ -176,32 +151,16 @@ class _Load:
         def watch_memory() -> None:
             self._counts["memory"] = max(self._counts["memory"], service.megabytes())
 
-        with (
-            ThreadPoolExecutor(waiters) as threads,
-            fencepost.open(self._database.url("shop")) as observer,
-        ):
-            turns = [
-                threads.submit(
-                    lambda: service.release("rush", service.take("rush", 240))
-                )
-                for _ in range(waiters)
-            ]
-            _wait_until(
-                lambda: (
-                    len(observer.state("rush").waiters) + sum(t.done() for t in turns)
-                    >= waiters
-                ),
-                120,
-            )
+        with ThreadPoolExecutor(waiters) as threads, fencepost.open(self._database.url("shop")) as observer:
+            turns = [threads.submit(lambda: service.release("rush", service.take("rush", 240))) for _ in range(waiters)]
+            _wait_until(lambda: len(observer.state("rush").waiters) + sum(t.done() for t in turns) >= waiters, 120)
             watch_memory()
             self._counts["failed"] += not service.release("rush", owner)
             while wait(turns, 0.2).not_done:
                 watch_memory()
         self._counts["failed"] += sum(not turn.result() for turn in turns)
         if before is not None:
-            self._counts["traffic"] = (
-                ((self._database.traffic() or 0) - before) / waiters / 1000
-            )
+            self._counts["traffic"] = ((self._database.traffic() or 0) - before) / waiters / 1000
 
 
 def _behind_a_pooler(server: Server, clients: int) -> float:
@@ -210,9 +169,7 @@ def _behind_a_pooler(server: Server, clients: int) -> float:
         for first in range(0, clients, POOLED_HOLDERS):
             with contextlib.ExitStack() as held:
                 for number in range(first, min(first + POOLED_HOLDERS, clients)):
-                    locks = opened.enter_context(
-                        fencepost.open(server.url, wait=TIMEOUT)
-                    )
+                    locks = opened.enter_context(fencepost.open(server.url, wait=TIMEOUT))
                     held.enter_context(locks.lock(f"worker/{number}", ttl="1h"))
                 time.sleep(1)
         readings = itertools.count()  # each is a statement itself

@@ -36,9 +36,7 @@ class Client:
             self._lease = self._locks.lock(self._name, wait=20).acquire()
         except fencepost.Error:
             return 1
-        time.sleep(
-            0.5
-        )  # a client may open a second connection for a lock that it holds this long
+        time.sleep(0.5)  # a client may open a second connection for a lock that it holds this long
         return 0
 
     def await_renewal(self) -> int:
@@ -84,9 +82,7 @@ class Worker:
 
     def __init__(self, url: str, number: int) -> None:
         self._pipe, theirs = _context.Pipe()
-        self._process = _context.Process(
-            target=_work, args=(url, number, theirs, os.getpid()), daemon=True
-        )
+        self._process = _context.Process(target=_work, args=(url, number, theirs, os.getpid()), daemon=True)
         self._process.start()
         theirs.close()
 
@@ -107,9 +103,7 @@ class Worker:
         self._pipe.close()
 
 
-def together(
-    workers: list[Worker], step: Callable[..., int], *arguments: object
-) -> int:
+def together(workers: list[Worker], step: Callable[..., int], *arguments: object) -> int:
     """Run a step in all of these workers at once, and return the number of failures."""
     for worker in workers:
         worker.begin(step, *arguments)
@@ -121,18 +115,14 @@ def application(url: str) -> Iterator[Callable[[], int]]:
     """Keep a pool of connections, and replace two a second. Yield a function that counts the refused logins."""
     refused = _context.RawValue("q", 0)
     is_ready = _context.Event()
-    process = _context.Process(
-        target=_keep_pool, args=(url, refused, is_ready, os.getpid()), daemon=True
-    )
+    process = _context.Process(target=_keep_pool, args=(url, refused, is_ready, os.getpid()), daemon=True)
     process.start()
     try:
         if not is_ready.wait(TIMEOUT):
             raise TimeoutError("the application did not start")
         yield lambda: refused.value
         if not process.is_alive():
-            raise RuntimeError(
-                "the application has failed, so the counts would be wrong"
-            )
+            raise RuntimeError("the application has failed, so the counts would be wrong")
     finally:
         process.kill()
         process.join()
@@ -155,10 +145,7 @@ def _keep_pool(url: str, refused: Any, is_ready: Any, parent: int) -> None:
                 pool.append(connect(url))
             is_ready.set()
         except ERRORS as error:  # a server that is down does not count
-            refused.value += any(
-                words in str(error).lower()
-                for words in ("too many", "connection slots")
-            )
+            refused.value += any(words in str(error).lower() for words in ("too many", "connection slots"))
         time.sleep(0.5)
         # After a restart, this drops all connections.
         while pool and not _retire(pool.popleft()):

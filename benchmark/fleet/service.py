@@ -26,49 +26,27 @@ class Service:
 
     def take(self, name: str, wait: int = 0) -> str | None:
         """Return the owner token, or nothing if the request failed."""
-        reply = self.request(
-            "POST", f"/v1/locks/{name}/take", {"wait": f"{wait}s", "ttl": "10m"}
-        )
+        reply = self.request("POST", f"/v1/locks/{name}/take", {"wait": f"{wait}s", "ttl": "10m"})
         return None if reply is None else str(reply["owner"])
 
     def release(self, name: str, owner: str | None) -> bool:
         """Return whether the lock was held and is released."""
-        return (
-            owner is not None
-            and self.request("POST", f"/v1/locks/{name}/release", {"owner": owner})
-            is not None
-        )
+        return owner is not None and self.request("POST", f"/v1/locks/{name}/release", {"owner": owner}) is not None
 
     def request(self, method: str, path: str, body: object = None) -> Any:
         """Return the JSON of the response, or nothing after an error."""
-        with contextlib.closing(
-            http.client.HTTPConnection("127.0.0.1", self._port, timeout=TIMEOUT)
-        ) as connection:
+        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self._port, timeout=TIMEOUT)) as connection:
             try:
                 text = None if body is None else json.dumps(body)
-                connection.request(
-                    method, path, text, {"Content-Type": "application/json"}
-                )
+                connection.request(method, path, text, {"Content-Type": "application/json"})
                 response = connection.getresponse()
-                return (
-                    json.loads(response.read() or "{}")
-                    if response.status < 300
-                    else None
-                )
+                return json.loads(response.read() or "{}") if response.status < 300 else None
             except OSError:
                 return None
 
     def megabytes(self) -> float:
         """Return its memory, without the pages of the program's file."""
-        return (
-            int(
-                Path(f"/proc/{self._pid}/status")
-                .read_text()
-                .split("RssAnon:")[1]
-                .split()[0]
-            )
-            / 1000
-        )
+        return int(Path(f"/proc/{self._pid}/status").read_text().split("RssAnon:")[1].split()[0]) / 1000
 
 
 @contextlib.contextmanager
@@ -77,9 +55,7 @@ def serve(url: str) -> Iterator[Service]:
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
     command = os.environ.get("FENCEPOST_COMMAND") or program("fencepost")
-    with subprocess.Popen(
-        [command, "--quiet", "--store", url, "serve", "--listen", f"127.0.0.1:{port}"]
-    ) as process:
+    with subprocess.Popen([command, "--quiet", "--store", url, "serve", "--listen", f"127.0.0.1:{port}"]) as process:
         try:
             service = Service(process.pid, port)
             deadline = time.monotonic() + TIMEOUT

@@ -33,7 +33,7 @@
 
 mod raw;
 
-use std::{fmt, future::Future, sync::Arc, time::Duration};
+use std::{fmt, future::Future, io, sync::Arc, time::Duration};
 
 pub use fencepost_core::{
     cells::MAX_CELL_BYTES,
@@ -271,16 +271,16 @@ impl<T: Serialize + DeserializeOwned> Cell<T> {
     }
 
     fn encoded(&self, value: &T) -> Result<Arc<[u8]>, Error> {
-        let json = serde_json::to_vec(value).map_err(|source| {
-            self.raw
-                .error(ErrorKind::InvalidInput, "the value cannot be written as JSON")
-                .not_applied()
-                .caused_by(source)
+        let mut json = Limited(Vec::new());
+        serde_json::to_writer(&mut json, value).map_err(|source| {
+            let refused = |message: &str| self.raw.error(ErrorKind::InvalidInput, message).not_applied();
+            if source.is_io() {
+                refused(&format!("the value is too long; the limit is {MAX_CELL_BYTES} bytes of JSON"))
+            } else {
+                refused("the value cannot be written as JSON").caused_by(source)
+            }
         })?;
-        if json.len() > MAX_CELL_BYTES {
-            let message = format!("a value of {} bytes is too long; the limit is {}", json.len(), MAX_CELL_BYTES);
-            return Err(self.raw.error(ErrorKind::InvalidInput, message).not_applied());
-        }
+        let Limited(json) = json;
         // JSON with more than 127 levels can be written, and nobody could read it again.
         serde_json::from_slice::<T>(&json).map_err(|source| {
             let message = "the value cannot be read again after it is written as JSON";
@@ -322,6 +322,20 @@ impl<T: Serialize + DeserializeOwned + Send> CompareAndSet for Cell<T> {
 
     fn clock(&self) -> &dyn Clock {
         Cell::clock(self)
+    }
+}
+
+/// A buffer that fails at the limit of a cell, so that a huge value is never converted whole.
+struct Limited(Vec<u8>);
+
+impl io::Write for Limited {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let room = MAX_CELL_BYTES - self.0.len();
+        self.0.write(&bytes[..bytes.len().min(room)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

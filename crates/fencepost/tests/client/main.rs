@@ -6,6 +6,7 @@
 mod barriers;
 mod blocking;
 mod calendar;
+mod cells;
 mod cleaning;
 mod closing;
 mod crowds;

@@ -1,26 +1,29 @@
-//! Takes locks over from processes of this host that have ended. So a service that starts again after a crash does not
-//! wait for the end of its own lease.
+//! Takes locks over from processes of this host that have ended, so that a service which starts again after a crash
+//! does not wait for the end of its own lease.
+//!
+//! The claimant of each holder and waiter [names its process](label), and the kernel tells us when that process ends. A
+//! client that finds a dead holder [releases](release) it by its owner token, and the lock then passes on as usual. The
+//! rest of this file decides who looks for dead holders and when, so that a crowd does not flood the store:
+//!
+//! | who | notices | and then |
+//! |---|---|---|
+//! | a single attempt, in [`release_dead`] | that the holder in the store's answer is dead | lists the lock at once |
+//! | each waiter, in [`watch_queue`] | the end of a holder, or of a waiter ahead of it | lists the lock after a [pause](pause_before_listing) |
+//! | each waiter but the first, in [`watch_holder`] | the end of the holder that it found when it came | releases that one after a [shorter pause](pause_before_release) |
+//!
+//! Normally the first waiter acts at once. The others stand in for it, since it may be dead too, or on another host.
 //!
 //! # Design
 //!
-//! **A client releases the dead process's grant by its owner token, and then claims like everybody.** So waiters are
-//! served in their order, and a grant that is not the dead one's stays (O2). Rejected: a step that takes the lock at
-//! once, which would pass the queue.
+//! **A client releases the dead process's grant, and then claims like everybody.** So waiters are served in their
+//! order, and a grant that is not the dead one's stays (O2). Rejected: a step that takes the lock at once, which would
+//! pass the queue.
 //!
 //! **A lock stays held while a descendant of its holder runs**, since that may still be doing the work. The first
 //! waiter then looks again once a second, until the lease expires. Rejected: waiting for the TTL after every crash.
 //!
-//! **A waiter watches processes, and not the store.** It knows the holder from the store's answer, and asks once who
-//! else is before it. After that, it asks again only when one of them has ended. Each waiter pauses by the square of
-//! its place before it asks: the first acts at once, and a thousand waiters ask no more than a few times a second.
-//! Rejected: asking the store regularly, which costs requests for as long as somebody waits.
-//!
-//! **Each waiter also watches the holder that it found when it came.** In a queue that is always long, every waiter
-//! came far back, and none would ask soon. The latest waiters know the present holder. A release by its owner token
-//! lists nothing, so they need only a short pause.
-//!
-//! **Of a client's waiters far back in one queue, only the first asks.** They would all ask the same, and the answer
-//! lists the whole queue.
+//! **A waiter watches processes, and not the store.** Rejected: asking the store regularly, which costs requests for as
+//! long as somebody waits.
 
 mod label;
 
@@ -35,104 +38,146 @@ use fencepost_core::{
     store::BoxFuture,
 };
 use futures_util::{
-    FutureExt,
-    future::{OptionFuture, Shared, WeakShared, join_all, select_all},
+    FutureExt, StreamExt,
+    future::{Shared, WeakShared},
+    stream::FuturesUnordered,
 };
 
 pub(super) use self::label::EndsWith;
 use super::Client;
 use crate::os::{self, claim_list};
 
-/// A waiter starts to watch processes after this time. Most waits end sooner, and so cost nothing here.
-const FIRST_LOOK_AFTER: Duration = Duration::from_millis(10);
-/// How long the second waiter leaves a dead holder to the first.
-const SECOND_AFTER: Duration = Duration::from_millis(25);
-/// A waiter pauses this long for each waiter ahead of it, before it releases the dead holder that it found. Many
-/// waiters can have found the same holder.
-const PAUSE_FOR_EACH: Duration = Duration::from_millis(1);
-/// All waiters of a shorter queue may list it.
-const CHEAP_TO_LIST: u64 = 100;
-/// The pause before a waiter asks who is before it, and before it looks again at a dead one that is still in the queue.
-const ASK_AFTER: Duration = Duration::from_secs(1);
-/// A waiter with this many others before it is far back.
-const FAR_BACK: u64 = 8;
-/// The most processes that one waiter watches: the holders, and those right before it in the queue.
-const MAX_WATCHED: usize = 16;
+/// How long a waiter leaves a dead holder to the one ahead of it: enough for a listing and a release.
+const HEAD_START: Duration = Duration::from_millis(25);
 
 /// Releases the grants that dead processes of this host have of the claim's lock. Returns whether there were any.
 pub(crate) async fn release_dead(client: &Client, claim: &Claim, busy: &Contention) -> bool {
-    let held_by_dead = busy.holder.as_ref().is_some_and(|holder| has_ended(&holder.claimant));
-    held_by_dead
-        && list_and_release_dead(client, busy.lock.as_ref().unwrap_or(claim.name()))
-            .await
-            .is_some_and(|listed| listed.has_released)
+    let lock = busy.lock.as_ref().unwrap_or(claim.name());
+    let is_held_by_dead = busy.holder.as_ref().is_some_and(|holder| has_ended(&holder.claimant));
+    is_held_by_dead && list_and_release_dead(client, lock).await.is_some_and(|listed| listed.has_released)
 }
 
 /// Like [`release_dead`], each time that a process ahead of the waiting claim ends.
 pub(crate) async fn release_dead_while_waiting(client: &Client, claim: &Claim, busy: Contention) -> Infallible {
+    /// Most waits end sooner than this, and so cost nothing here.
+    const WATCH_AFTER: Duration = Duration::from_millis(10);
+
     if client.store.capabilities().expires && Process::this().is_some() {
-        clock::sleep(&*client.clock, FIRST_LOOK_AFTER).await;
-        tokio::join!(watch_queue(client, claim, &busy), watch_holder(client, claim, &busy));
+        let lock = busy.lock.as_ref().unwrap_or(claim.name());
+        clock::sleep(&*client.clock, WATCH_AFTER).await;
+        tokio::join!(watch_queue(client, claim, lock, &busy), watch_holder(client, lock, &busy));
     }
     pending().await
 }
 
-/// Releases the holder that a waiter found when it came, if that one ends. The first in the queue does so by
-/// [`watch_queue`].
-async fn watch_holder(client: &Client, claim: &Claim, busy: &Contention) {
-    let Some(place @ 1..) = busy.ahead else { return };
-    let Some(holder) = &busy.holder else { return };
-    let (ends, is_dead) = client.neighbours.ends_of(process_of(&holder.claimant).as_slice());
-    if join_all(ends).await.is_empty() && !is_dead {
+/// Watches the processes ahead of a waiter. Each time that one of them ends, this lists the lock, releases its dead
+/// holders, and learns from the listing which processes to watch next.
+async fn watch_queue(client: &Client, claim: &Claim, lock: &LockName, busy: &Contention) {
+    /// A client's waiters from this place on would all list the same long queue, so only one of them at a time watches.
+    const FAR_BACK: u64 = 8;
+
+    let mut ahead = Ahead::in_answer(busy);
+    let _lookout = if ahead.place >= FAR_BACK { Some(client.lookouts.get(lock).lock_owned().await) } else { None };
+    loop {
+        let watched = client.neighbours.watch(&ahead.processes);
+        match ahead.listing_due_in(&watched) {
+            Some(span) => _ = clock::within(&*client.clock, span, watched.first_end()).await,
+            None => watched.first_end().await,
+        }
+
+        clock::sleep(&*client.clock, pause_before_listing(ahead.place)).await;
+        match list_and_release_dead(client, lock).await {
+            Some(listed) => ahead = Ahead::in_listing(&listed, place_in(&listed.state, claim).unwrap_or(ahead.place)),
+            None => ahead.has_listed_in_vain = true,
+        }
+    }
+}
+
+/// Grows with the square of the place. So the first waiter acts at once, and even a thousand waiters list the lock only
+/// a few times a second.
+fn pause_before_listing(place: u64) -> Duration {
+    HEAD_START * saturated(place.saturating_mul(place))
+}
+
+/// Releases the holder that a waiter found when it came, if that one ends.
+///
+/// In a queue that is always long, each waiter has come far back and still pauses for that place, so [`watch_queue`]
+/// would take minutes. But the latest waiters know the present holder, and can release it without a listing.
+async fn watch_holder(client: &Client, lock: &LockName, busy: &Contention) {
+    /// A queue is short enough for all its waiters to list it if it has fewer than this.
+    const CHEAP_TO_LIST: u64 = 100;
+
+    let (Some(place @ 1..), Some(holder)) = (busy.ahead, &busy.holder) else { return };
+    let watched = client.neighbours.watch(process_of(&holder.claimant).as_slice());
+    if !watched.has_dead {
+        watched.first_end().await;
+    }
+    clock::sleep(&*client.clock, pause_before_release(place)).await;
+    if !has_ended(&holder.claimant) {
         return;
     }
-    clock::sleep(&*client.clock, SECOND_AFTER + PAUSE_FOR_EACH * saturated(place)).await;
-    let lock = busy.lock.as_ref().unwrap_or(claim.name());
-    let must_list = match holder.owner {
-        _ if !has_ended(&holder.claimant) => false,
+
+    let needs_listing = match holder.owner {
         // The dead process may also have been next in the queue, which only a listing shows.
         Some(_) => release(client, lock, holder).await == Outcome::Released,
         // Some stores return the owner token only in a listing.
         None => place < CHEAP_TO_LIST,
     };
-    while must_list && list_and_release_dead(client, lock).await.is_some_and(|listed| listed.has_released) {}
+    if needs_listing {
+        while list_and_release_dead(client, lock).await.is_some_and(|listed| listed.has_released) {}
+    }
 }
 
-/// Watches the processes ahead of a waiter. Each time that one of them ends, this lists the lock, releases its dead
-/// holders, and learns from the listing which processes to watch next.
-async fn watch_queue(client: &Client, claim: &Claim, busy: &Contention) {
-    let lock = busy.lock.as_ref().unwrap_or(claim.name());
-    let mut place = busy.ahead.unwrap_or_default();
-    // The store's answer names only one holder, so any other holders and waiters are unknown until the first listing.
-    let mut knows_all = place == 0 && busy.holder.as_ref().is_some_and(|holder| holder.mode == Mode::Exclusive);
-    let mut before: Vec<Process> = busy.holder.iter().filter_map(|holder| process_of(&holder.claimant)).collect();
-    // A dead process is worth an immediate listing at the start, and after a release, since the next in the queue can
-    // be dead too. If a listing has released nothing, repeating it at once would be a busy loop.
-    let mut may_list_at_once = true;
-    // Of this client's waiters far back, only the one that holds this mutex goes on.
-    let _lookout = match place {
-        FAR_BACK.. => Some(client.lookouts.get(lock).lock_owned().await),
-        _ => None,
-    };
+/// Many waiters can have found the same holder, so their releases are a millisecond apart.
+fn pause_before_release(place: u64) -> Duration {
+    HEAD_START + Duration::from_millis(place)
+}
 
-    loop {
-        let (ends, some_dead) = client.neighbours.ends_of(&before);
-        let listing_due = (some_dead || !knows_all).then(|| {
-            clock::sleep(&*client.clock, if some_dead && may_list_at_once { Duration::ZERO } else { ASK_AFTER })
-        });
-        tokio::select! {
-            biased;
-            Some(_) = OptionFuture::from((!ends.is_empty()).then(|| select_all(ends))) => {}
-            Some(()) = OptionFuture::from(listing_due) => {}
-            else => pending().await,
+/// What a waiter knows of those ahead of it.
+struct Ahead {
+    /// How many wait before it.
+    place: u64,
+    /// The processes to watch.
+    processes: Vec<Process>,
+    /// Whether there may be other holders or waiters than those that `processes` was chosen from.
+    has_unknown: bool,
+    /// Whether the last listing has failed or released nothing, so that repeating it at once would be a busy loop.
+    has_listed_in_vain: bool,
+}
+
+impl Ahead {
+    /// The store's answer to a claim names only one holder, and no waiter.
+    fn in_answer(busy: &Contention) -> Self {
+        let place = busy.ahead.unwrap_or_default();
+        let is_only_holder = busy.holder.as_ref().is_some_and(|holder| holder.mode == Mode::Exclusive);
+        let processes = busy.holder.iter().filter_map(|holder| process_of(&holder.claimant)).collect();
+        Self { place, processes, has_unknown: place > 0 || !is_only_holder, has_listed_in_vain: false }
+    }
+
+    /// Chooses the holders, and the waiters right before `place`.
+    fn in_listing(Listed { state, has_released }: &Listed, place: u64) -> Self {
+        /// Each watched process costs a file descriptor.
+        const MAX_WATCHED: usize = 16;
+
+        let holders = state.holders.iter().map(|holder| &holder.claimant);
+        let waiters = state.waiters.iter().take(usize::try_from(place).unwrap_or(usize::MAX)).rev();
+        let mut processes = Vec::new();
+        for process in holders.chain(waiters.map(|waiter| &waiter.claimant)).filter_map(process_of) {
+            if processes.len() < MAX_WATCHED && !processes.contains(&process) {
+                processes.push(process);
+            }
         }
+        Self { place, processes, has_unknown: false, has_listed_in_vain: !has_released }
+    }
 
-        clock::sleep(&*client.clock, SECOND_AFTER * saturated(place.saturating_mul(place))).await;
-        may_list_at_once = false;
-        if let Some(Listed { state, has_released }) = list_and_release_dead(client, lock).await {
-            (may_list_at_once, knows_all) = (has_released, true);
-            place = place_in(&state, claim).unwrap_or(place);
-            before = right_before(&state, place);
+    /// When to list the lock even if no further process ends. `None` if there is no need.
+    fn listing_due_in(&self, watched: &Watched) -> Option<Duration> {
+        if watched.has_dead && !self.has_listed_in_vain {
+            Some(Duration::ZERO)
+        } else if watched.has_dead || self.has_unknown {
+            Some(Duration::from_secs(1))
+        } else {
+            None
         }
     }
 }
@@ -213,51 +258,51 @@ pub(crate) fn place_in(state: &LockState, claim: &Claim) -> Option<u64> {
     places.next().is_none().then_some(place)
 }
 
-/// The processes of the holders, and of those that are next before `place`.
-fn right_before(state: &LockState, place: u64) -> Vec<Process> {
-    let waiters = state.waiters.iter().take(usize::try_from(place).unwrap_or(usize::MAX)).rev();
-    let claimants = state.holders.iter().map(|holder| &holder.claimant).chain(waiters.map(|waiter| &waiter.claimant));
-    let mut processes = Vec::new();
-    for process in claimants.filter_map(process_of) {
-        if processes.len() < MAX_WATCHED && !processes.contains(&process) {
-            processes.push(process);
-        }
-    }
-    processes
-}
-
-type End = Shared<BoxFuture<'static, ()>>;
-
 /// Other processes of this host. There is one descriptor for each, however many claims wait for its end.
 #[derive(Debug, Default)]
 pub(crate) struct Neighbours(Mutex<HashMap<Process, WeakShared<BoxFuture<'static, ()>>>>);
 
+/// Some processes that a waiter watches. Those that this process cannot see count neither as running nor as dead.
+#[derive(Default)]
+struct Watched {
+    /// Has a future for the end of each running process.
+    ends: FuturesUnordered<Shared<BoxFuture<'static, ()>>>,
+    /// Whether one had already ended when the watch began.
+    has_dead: bool,
+}
+
 impl Neighbours {
-    /// Returns a future for the end of each running process, and whether a process has ended already. A process that
-    /// this one cannot see counts as neither.
-    fn ends_of(&self, processes: &[Process]) -> (Vec<End>, bool) {
-        let mut ends = Vec::new();
-        let mut some_dead = false;
-        let mut watched = self.0.lock();
+    fn watch(&self, processes: &[Process]) -> Watched {
+        let mut watched = Watched::default();
+        let mut known = self.0.lock();
 
         for process in processes.iter().filter(|process| Process::this() != Some(process)) {
-            if let Some(end) = watched.get(process).and_then(WeakShared::upgrade).filter(|end| end.peek().is_none()) {
-                ends.push(end);
+            if let Some(end) = known.get(process).and_then(WeakShared::upgrade).filter(|end| end.peek().is_none()) {
+                watched.ends.push(end);
                 continue;
             }
             match process.life() {
                 Life::Runs(descriptor) => {
                     let Some(end) = os::end_of(descriptor).map(FutureExt::shared) else { continue };
-                    watched.retain(|_, end| end.upgrade().is_some());
+                    known.retain(|_, end| end.upgrade().is_some());
                     let Some(weak) = end.downgrade() else { continue };
-                    watched.insert(process.clone(), weak);
-                    ends.push(end);
+                    known.insert(process.clone(), weak);
+                    watched.ends.push(end);
                 }
-                Life::Ended => some_dead = true,
+                Life::Ended => watched.has_dead = true,
                 Life::Unknown => {}
             }
         }
 
-        (ends, some_dead)
+        watched
+    }
+}
+
+impl Watched {
+    /// Completes when one of the running processes ends, and never if there is none.
+    async fn first_end(mut self) {
+        if self.ends.next().await.is_none() {
+            pending::<()>().await;
+        }
     }
 }

@@ -63,6 +63,7 @@ function keepData(this: Record<string, unknown>, key: string, value: unknown): u
   const original = this[key];
   if (typeof value === "bigint") return String(value);
   if (whatHasNotRun(original)) throw unfit("work that has not run");
+  if (key === "" && isTask(value)) throw unfitInstance(value);
   return bytesOf(value)?.toJSON() ?? refuseLoss(withGetters(value), original);
 }
 
@@ -78,8 +79,14 @@ function withGetters(value: unknown): unknown {
       // It has no value either, usually because it needs a relation that was not loaded.
     }
   }
-  if (Object.values(data).some((each) => typeof each !== "function")) return data;
-  throw unfitInstance(value);
+  return Object.keys(data).length > 0 ? data : value;
+}
+
+/** An instance whose fields are all functions probably stands for work that has not run. */
+function isTask(value: unknown): value is object {
+  if (typeof value !== "object" || value === null || classesOf(value).length === 0) return false;
+  const fields = Object.values(value);
+  return fields.length > 0 && fields.every((field) => typeof field === "function");
 }
 
 /** Returns `value`, unless JSON would lose some of its data. `original` is what it was before its `toJSON`. */

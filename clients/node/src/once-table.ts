@@ -1,7 +1,7 @@
 // The table in which `transactionOnce` keeps its keys.
 
-import { type FencepostError, failure } from "./errors.js";
-import { adapterOf, type Database } from "./libraries.js";
+import { type FencepostError, failure, hasCode } from "./errors.js";
+import { adapterOf, type Database, lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { settingsOf } from "./options.js";
 import { ONCE_CREATE } from "./sql.js";
 
@@ -15,15 +15,20 @@ const DEFAULT_TABLE = "fencepost_requests";
 const TABLE = /^([\w-]{1,63}\.)?[\w-]{1,63}$/;
 
 /**
- * Creates the table for {@link transactionOnce}, unless it exists. `db` is what `fenced` takes. You can make the call at
- * every start, and from several hosts at the same time.
+ * Creates the table for {@link transactionOnce}, unless it exists. `db` is your library's main object, or the transaction
+ * of a migration. You can make the call at every start, and from several hosts at the same time.
  */
-export async function createOnceTable(db: Database, options: OnceTableOptions = {}): Promise<void> {
+export async function createOnceTable(db: Database | OpenTransaction, options: OnceTableOptions = {}): Promise<void> {
   const create = ONCE_CREATE.replaceAll("{table}", quotedTable(settingsOf("createOnceTable", options, ["table"])));
-  await adapterOf(db, "createOnceTable").runTransaction(
-    async (_, send) => void (await send(create)),
-    () => {},
-  );
+  try {
+    await adapterOf(db, "createOnceTable").runTransaction(
+      async (_, send) => void (await send(create)),
+      () => {},
+    );
+  } catch (error) {
+    if (!hasCode(error, "invalid")) throw error;
+    await (await lockTargetOf(db, "createOnceTable")).send(create);
+  }
 }
 
 export function quotedTable({ table = DEFAULT_TABLE }: OnceTableOptions): string {

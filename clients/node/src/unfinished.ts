@@ -40,9 +40,7 @@ export function refuseFunction<T>(value: T): T {
 
 export function whatHasNotRun(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
-  // This also recognizes the generators that TypeScript and Babel emulate.
-  if (hasMethods<Generator>(value, "next", "throw"))
-    return "a generator instead of running it; consume it inside the work";
+  if (isGenerator(value)) return "a generator instead of running it; consume it inside the work";
   if (isObservable(value)) return "an Observable in a list instead of running it; return forkJoin(list)";
   if (isQuery(value))
     return "a query instead of running it; await each query, and add .execute() if your library needs that";
@@ -57,7 +55,14 @@ function notRun(problem: string): FencepostError {
 }
 
 function isObservable<T>(value: T | Observable<T>): value is Observable<T> {
-  return typeof value === "object" && hasMethods<Observable<T>>(value, "subscribe", "forEach") && !("next" in value);
+  if (typeof value !== "object" || !hasMethods<Observable<T>>(value, "subscribe", "forEach")) return false;
+  return typeof value.next !== "function";
+}
+
+/** It also recognizes those that TypeScript and Babel emulate, but not a test's mock that has every method. */
+function isGenerator(value: object): boolean {
+  if (!hasMethods<Generator>(value, "next", "throw")) return false;
+  return (Object(value)[Symbol.asyncIterator] ?? value[Symbol.iterator])?.call(value) === value;
 }
 
 /** The builders of Kysely and TypeORM don't run when they are awaited, and no library's lazy query does in an array. */

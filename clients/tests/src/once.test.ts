@@ -134,8 +134,9 @@ describe("once in Node", { timeout: 600_000 }, () => {
       /declined/,
     );
     assert.deepEqual([await locks.once("b", () => of(1, 2)), await locks.once("c", () => EMPTY)], [2, null]);
-    const subject = new BehaviorSubject(1);
-    assert.equal(await locks.withLock<unknown>("a", () => subject), subject);
+    const mock = new Proxy({}, { get: (_, name) => (name === "then" ? undefined : () => {}) });
+    for (const value of [new BehaviorSubject(1), mock])
+      assert((await locks.withLock("a", async () => value)) === value);
 
     const stop = new AbortController();
     let hasEnded = false;

@@ -19,7 +19,9 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
   for (const name of LIBRARY_NAMES) {
     it(`node: transactionOnce on ${name} runs once under races, overlaps, fences and timeouts`, async (test) => {
       const shop = await openShop(test);
-      const { db } = await connect(test, name, shop.url, { max: 4 });
+      const { db, transaction, lockable } = await connect(test, name, shop.url, { max: 4 });
+      await transaction((tx) => createOnceTable(lockable(tx), { table: "of_a_migration" }));
+      await shop.pool.query("DROP TABLE of_a_migration");
       await Promise.all([1, 2, 3, 4].map(() => createOnceTable(db)));
       for (const [what, check] of Object.entries(CHECKS)) {
         await shop.pool.query("TRUNCATE ledger, fencepost_requests");
@@ -119,9 +121,7 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
 
   it("node: transactionOnce works on PGlite, as in a test", async () => {
     await using lite = new PGlite();
-    await createOnceTable({
-      runTransaction: (body) => lite.transaction((tx) => body(tx, async (text) => (await tx.query(text)).rows)),
-    });
+    await createOnceTable(drizzle(lite));
     for (const result of [1, 2]) {
       assert.equal(await drizzle(lite).transaction((tx) => transactionOnce(tx, "a", () => result)), 1);
     }

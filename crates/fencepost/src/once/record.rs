@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use fencepost_core::{
     cells::Expected,
-    claim::{Claimant, Holder, Holding, LossReason},
+    claim::{Claimant, Holder, Holding, LossReason, SERVICE_TTL_LABEL},
     clock::wall_unix_ms,
     error::{Error, ErrorKind, Operation},
     name::LockName,
@@ -121,6 +121,8 @@ pub(super) async fn keep_detached(
         return Err(lost.on_lock(lock).in_store(client.store.capabilities().store));
     };
 
+    // A renewal that is under way can still add a whole TTL.
+    let could_last = by.label(SERVICE_TTL_LABEL).and_then(parse_span).max(expires_in).unwrap_or_default();
     let keep_for = by.label(KEEP_FOR).and_then(parse_span).unwrap_or(DEFAULT_RETENTION);
     let cell = cell.expiring(keep_for)?;
     let found = cell.fetch_to_change().await?;
@@ -143,7 +145,7 @@ pub(super) async fn keep_detached(
         let until = client.clock.now().after(RELEASE_TIMEOUT);
         if let Err(error) = release_with_retries(|| client.store.release(holding), &*client.clock, until).await {
             tracing::debug!(lock = %lock.masked(), %error, "the client releases the key in the background");
-            client.release_detached(holding.clone(), expires_in.unwrap_or_default());
+            client.release_detached(holding.clone(), could_last);
         }
     }
     Ok(kept)

@@ -9,7 +9,7 @@ import time
 import traceback
 from collections import Counter
 
-from benchmark import counts, fenced, fleet, history, hot, page, release, servers, transactions
+from benchmark import counts, fenced, fleet, hot, page, release, servers, transactions
 from benchmark.contenders import PEERS
 
 
@@ -58,10 +58,6 @@ def _parser() -> argparse.ArgumentParser:
     command.set_defaults(run=_fleet)
     command.add_argument("store", choices=fleet.DEFAULT_CONNECTIONS)
     command.add_argument("--small", action="store_true", help="the form of ./test --full")
-
-    command = commands.add_parser("history", help="print what `lab check` needs", description=history.__doc__)
-    command.set_defaults(run=lambda options: print(history.report(options.holds)))
-    command.add_argument("--holds", type=_positive, default=1_000_000)
     return parser
 
 

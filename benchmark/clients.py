@@ -7,7 +7,7 @@ The workers are in the folder `workers`, and Rust's is `rslock` in benchmark/rus
 - `contend WORK PAUSE DURATION` (Python and Node, in milliseconds): until the duration is over, it pauses for a random
   time whose mean is PAUSE, and then sleeps for WORK under one lock. The reply is the number of turns that ended in
   time, followed by each wait.
-- `hold TASKS EACH` (Node and Java): each task takes EACH locks and keeps them. The reply is the number of locks that
+- `hold TASKS EACH` (Node): each task takes EACH locks and keeps them. The reply is the number of locks that
   the worker has lost so far.
 - `compiled` (Java): the reply is the seconds that the JIT compiler has worked so far.
 """

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from benchmark import clients
 from benchmark.servers import Server, processor_seconds, start
-from benchmark.tables import cell, spread, table
+from benchmark.tables import cell, span, spread, table
 from benchmark.worker import Worker
 
 
@@ -28,12 +28,7 @@ class Load(NamedTuple):
 
 FREE_LOADS = [Load("free", 1, 300), Load("free", 8, 200), Load("free", 64, 25)]
 # ZooKeeper flushes each write, so fewer turns take long enough.
-CURATOR_LOADS = {
-    "1 thread": Load("free", 1, 100),
-    "8 threads, each with its own lock": Load("free", 8, 50),
-    "64 threads, each with its own lock": Load("free", 64, 15),
-    "8 threads on one lock": Load("hot", 8, 25),
-}
+CURATOR_LOADS = [Load("free", 1, 100), Load("free", 8, 50), Load("free", 64, 15), Load("hot", 8, 25)]
 
 # The JIT compiler counts as quiet if it works for less than this share of the time, in five rounds in a row.
 QUIET_COMPILER = 0.02
@@ -115,15 +110,15 @@ def _cold_jvm_ms(server: Server) -> float:
 
 
 def beside_curator(server: Server, rounds: int) -> str:
-    """Return the table of Java's `reentrant` and Curator's `InterProcessMutex` on ZooKeeper."""
-    rows = []
+    """Return the rate of Java's `reentrant` divided by that of Curator's `InterProcessMutex`, over all loads."""
+    ratios = []
     with clients.java("reentrant", server.url) as ours, clients.java("curator", server.url) as theirs:
         for worker in (ours, theirs):
-            _warm_up_jvm(worker, CURATOR_LOADS.values())
-        for title, load in CURATOR_LOADS.items():
+            _warm_up_jvm(worker, CURATOR_LOADS)
+        for load in CURATOR_LOADS:
             rates = measure_rates([ours, theirs], load, rounds)
-            rows.append([title, median(rates[ours]), median(rates[theirs]), spread(divide(rates[ours], rates[theirs]))])
-    return table(["load", "Fencepost", "Curator", "Fencepost ÷ Curator"], rows)
+            ratios.append(median(divide(rates[ours], rates[theirs])))
+    return span(ratios)
 
 
 def measure_rates(workers: list[Worker], load: Load, rounds: int) -> dict[Worker, list[float]]:
@@ -196,35 +191,26 @@ def _contend(team: list[Worker], work_ms: int, pause_ms: int) -> tuple[float, li
 
 
 def held() -> dict[str, str]:
-    """Return the table of held locks."""
-    rows = []
-    for language, library, count in [
-        ("Node", "fencepost", 1_000),
-        ("Node", "fencepost", 10_000),
-        ("Node", "redis-semaphore", 10_000),
-        ("Java", "fencepost", 1_000),
-        ("Java", "fencepost", 10_000),
-    ]:
-        with start("redis") as server, LANGUAGES[language][0](library, server.url) as worker:
-            client, service, redis = _hold(server, worker, count)
+    """Return what 10,000 held locks cost Node, with Fencepost and with its peer."""
+    costs = {}
+    for library in ["fencepost", "redis-semaphore"]:
+        with start("redis") as server, clients.node(library, server.url) as worker:
+            percent = _hold(worker, 10_000)
             megabytes = sum(map(_resident_bytes, worker.pids())) / 1e6
-        title = f"{language}: {'Fencepost' if library == 'fencepost' else library}"
-        rows.append([title, count, *(round(share, 1) for share in (client, service, redis)), round(megabytes)])
-    return {"held": table(["lock", "held", "client, %", "service, %", "Redis, %", "memory, MB"], rows)}
+        costs[f"held-{library}"] = f"{percent:.1f}% of a core and {megabytes:.0f} MB"
+    return costs
 
 
-def _hold(server: Server, worker: Worker, count: int) -> list[float]:
-    """Return the percent of one core that the client, its service and Redis use, from the second renewal on."""
+def _hold(worker: Worker, count: int) -> float:
+    """Return the percent of one core that the client and its service use, from the second renewal on."""
     worker.ask("hold", 50, count // 50)
     time.sleep(RENEWAL_SECONDS + 1)
-    client, *service = worker.pids()
-    groups = [[client], service, server.pids()]
-    before = [processor_seconds(pids) for pids in groups]
+    before = processor_seconds(worker.pids())
     time.sleep(RENEWAL_SECONDS)
-    used = [processor_seconds(pids) - earlier for pids, earlier in zip(groups, before)]
+    used = processor_seconds(worker.pids()) - before
     if float(worker.ask("hold", 0, 0)):
         raise RuntimeError("the worker has lost locks, so the figures would be wrong")
-    return [100 * seconds / RENEWAL_SECONDS for seconds in used]
+    return 100 * used / RENEWAL_SECONDS
 
 
 def _resident_bytes(pid: int) -> int:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
 import re
@@ -14,25 +13,15 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from benchmark import chart, fleet, hot, instructions, languages, strict, transactions
+from benchmark import fleet, hot, languages, strict, transactions
 from benchmark.contenders import PEERS
 from benchmark.servers import STORES, Server, start
-from benchmark.tables import table
+from benchmark.tables import span, table
 from benchmark.worker import program
 
 PERFORMANCE = Path("docs/concepts/performance.md")
-HEADLINE = ["redis", "postgres", "mariadb", "zookeeper"]  # the stores of the README and of the chart
+HEADLINE = ["redis", "postgres", "mariadb", "zookeeper"]  # the stores of the README
 ROUNDS = 3
-
-WAYS = {
-    "lock": "Fencepost lock, read, write",
-    "watch": "`WATCH`, read, `EXEC`",
-    "compare_and_set": "read, compare and set",
-    "script": "one script",
-    "version": "read, write if unchanged",
-    "for_update": "`SELECT FOR UPDATE`, write",
-    "statement": "one statement",
-}
 
 Parts = dict[str, str]  # by the name in their marks
 
@@ -51,6 +40,8 @@ def write(parts: Parts) -> None:
 
 def state_version(sections: Iterable[str]) -> None:
     """Write the version of a run of all sections. Fewer are refused for another version, so the manual mixes none."""
+    if set(sections) == {"languages"}:  # which states its own
+        return
     measured = _version()
     if set(sections) == set(SECTIONS):
         write({"version": measured})
@@ -65,7 +56,7 @@ def _version() -> str:
 
 def _languages(rounds: int = 21) -> Parts:
     with start("redis") as server:
-        return languages.free(server, rounds) | {"redis-py-version": version("redis")}
+        return languages.free(server, rounds) | {"redis-py-version": version("redis"), "languages-version": _version()}
 
 
 def _curator(rounds: int = 9) -> Parts:
@@ -93,40 +84,19 @@ def _free() -> Parts:
 
 
 def _hot() -> Parts:
-    costs = ["flushes", "statements", "server wake-ups"]
-    ours: list[list[object]] = []
-    others: list[list[object]] = []
-    for name in ["directory", "redis", "redis-always", "postgres", "mariadb", "mysql", "etcd", "zookeeper"]:
-        title = STORES[name].title
+    rows: list[list[object]] = []
+    shares = []
+    for name in ["directory", "redis", "postgres", "mariadb", "mysql", "etcd", "zookeeper"]:
         with start(name) as server:
-            peers = PEERS[server.scheme] if name in ["directory", *HEADLINE] else []
-            runs = [("Fencepost", 1), ("Fencepost", 16), *((peer, 16) for peer in peers)]
-            alone, crowd, *theirs = _medians(server, runs)
-        rates = [alone["turns/s"], crowd["turns/s"], crowd["turns/s"] / alone["turns/s"]]
-        ours.append([title, *rates, crowd["longest ms"], *(round(crowd[c], 1) if c in crowd else "" for c in costs)])
-        others += [[title, peer, run["turns/s"], run["longest ms"]] for peer, run in zip(peers, theirs)]
-    return {
-        "hot": table(["store", "1 process", "16 processes", "16 ÷ 1", "longest wait, ms", *costs], ours),
-        "peers": table(["store", "lock", "16 processes", "longest wait, ms"], others),
-    }
-
-
-def _chart() -> Parts:
-    rows: dict[str, dict[str, chart.Panel]] = {}
-    for name in HEADLINE:
-        panels = rows[STORES[name].title] = {}
-        with start(name) as server:
-            contenders = ["Fencepost", *PEERS[server.scheme]]
-            for distance, count, contender in itertools.product([0, 0.5], chart.PROCESSES, contenders):
-                for load, figures in hot.measure(server, contender, count, list(hot.LOADS), 0.4, distance).items():
-                    panel = panels.setdefault(f"{load}, {f'{distance} ms' if distance else 'loopback'}", {})
-                    panel.setdefault(contender, []).append(figures["turns/s"])
-    Path("docs/pictures/hot-locks.svg").write_text(chart.draw(rows))
-    return {}
+            locks = ["Fencepost", *(PEERS[server.scheme] if name in ["directory", *HEADLINE] else [])]
+            alone, *crowds = _medians(server, [("Fencepost", 1), *((lock, 16) for lock in locks)])
+        shares.append(crowds[0]["turns/s"] / alone["turns/s"])
+        rows += [[STORES[name].title, lock, run["turns/s"], run["longest ms"]] for lock, run in zip(locks, crowds)]
+    return {"hot": table(["store", "lock", "turns a second", "longest wait, ms"], rows), "hot-share": span(shares)}
 
 
 def _distance() -> Parts:
-    rows = []
+    round_trips = []
     for name in ["redis", "postgres"]:
         with start(name) as server:
             (repeated,) = _medians(server, [("Fencepost", 4)], round_trip_ms=2)
@@ -134,13 +104,8 @@ def _distance() -> Parts:
             patient = Server(f"{server.url}?timeout=30s")
             outcomes = _bench(patient, "--only=handover", "--distance=2ms", "--seconds=4")
         single = next(outcome["against"][0] for outcome in outcomes if outcome["size"] == 1)
-        rows.append([STORES[name].title, single["ratio"], 1e6 / repeated["turns/s"] / single["latency"]["p50_us"]])
-    return {"distance": table(["store", "one waiter", "hot lock, 4 processes"], rows)}
-
-
-def _instructions() -> Parts:
-    with start("redis") as server:
-        return {"instructions": instructions.report(server)}
+        round_trips += [single["ratio"], 1e6 / repeated["turns/s"] / single["latency"]["p50_us"]]
+    return {"distance": span(round_trips)}
 
 
 def _transfers() -> Parts:
@@ -148,15 +113,10 @@ def _transfers() -> Parts:
         *_, sixteen = _bench(redis, "--only=transfers", f"--beside={postgres.url}", "--seconds=180")
     if sixteen["notes"]:
         raise RuntimeError(sixteen["notes"])  # too few transfers
-    rows: dict[tuple[str, str], list[float]] = {}
-    for transfer in sixteen["transfers"]:
-        if transfer["way"] != "bare":  # which loses updates
-            rows.setdefault((transfer["store"], WAYS[transfer["way"]]), []).append(transfer["per_second"])
-    rows["PostgreSQL", "Fencepost lock ÷ `FOR UPDATE`"] = [
-        1 / transfer["by_lock"] for transfer in sixteen["transfers"] if transfer["way"] == "for_update"
-    ]
-    columns = ["store", "method", "2 accounts", "64 accounts"]
-    return {"transfers": table(columns, ([*way, *rates] for way, rates in rows.items()))}
+    return {
+        f"transfers-{way}": span(1 / each["by_lock"] for each in sixteen["transfers"] if each["way"] == way)
+        for way in ["script", "for_update", "statement"]
+    }
 
 
 def _transactions() -> Parts:
@@ -180,8 +140,9 @@ def _failover() -> Parts:
     rows: dict[str, list[int]] = {}
     for load, _guard, losing, *_ in report["rows"]:
         rows.setdefault(load, []).append(int(losing.removesuffix(" of 10")))
-    columns = ["load", "default", "`WAIT 1`", "`min-replicas-to-write 1`"]
-    return {"failover": table(columns, ([load, *counts] for load, counts in rows.items()))}
+    text = "{} of 10 failovers by default, in {} with `WAIT 1`, and in {} with `min-replicas-to-write 1`"
+    busy, behind = rows["50 clients"], rows["1 client, replicas 100 ms behind"]
+    return {"failover-busy": text.format(*busy), "failover-behind": text.format(*behind)}
 
 
 def _fleet() -> Parts:
@@ -198,14 +159,12 @@ SECTIONS: dict[str, Callable[..., Parts]] = {
     "free": _free,
     "hot": _hot,
     "distance": _distance,
-    "instructions": _instructions,
     "transfers": _transfers,
     "transactions": _transactions,
     "strict": _strict,
     "crash": _crash,
     "failover": _failover,
     "fleet": _fleet,
-    "chart": _chart,
 }
 
 

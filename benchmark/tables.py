@@ -21,6 +21,12 @@ def cell(value: str | float) -> str:
     return f"{value:.2g}" if value < 1 else f"{float(f'{value:.3g}'):,.10g}"
 
 
+def span(values: Iterable[float]) -> str:
+    """Return the lowest and the highest value, for a sentence."""
+    ordered = sorted(values)
+    return f"{cell(ordered[0])} to {cell(ordered[-1])}"
+
+
 def spread(values: Iterable[float]) -> str:
     """Return the median of several runs with their range, or nothing if there was no run."""
     values = list(values)

@@ -17,7 +17,6 @@ import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
-import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
@@ -25,8 +24,6 @@ import org.apache.curator.retry.ExponentialBackoffRetry;
 
 /** The worker for Java. The arguments are the library, the server's URL and the program. See ../clients.py. */
 final class Worker {
-    private static final AtomicInteger LOSSES = new AtomicInteger();
-
     private interface Library {
         AutoCloseable lock(String name) throws Exception;
     }
@@ -47,19 +44,18 @@ final class Worker {
                     continue;
                 }
                 String[] words = line.split(" ");
-                boolean holds = words[0].equals("hold");
                 List<Callable<Void>> tasks = new ArrayList<>();
                 for (int task = 0; task < Integer.parseInt(words[1]); task++) {
                     String name = words[0].equals("hot") ? "hot" : "task-" + task;
                     int turns = Integer.parseInt(words[2]);
-                    tasks.add(() -> holds ? hold(library, name, turns) : takeTurns(library, name, turns));
+                    tasks.add(() -> takeTurns(library, name, turns));
                 }
 
                 long began = System.nanoTime();
                 for (Future<Void> task : threads.invokeAll(tasks)) {
                     task.get();
                 }
-                System.out.println(holds ? LOSSES.get() : (System.nanoTime() - began) / 1e9);
+                System.out.println((System.nanoTime() - began) / 1e9);
             }
         } finally {
             threads.shutdownNow();
@@ -73,19 +69,12 @@ final class Worker {
         return null;
     }
 
-    private static Void hold(Library library, String prefix, int count) throws Exception {
-        for (int number = 0; number < count; number++) {
-            library.lock(prefix + "-" + number);
-        }
-        return null;
-    }
-
     private static Fencepost open(String url, String program) {
         return Fencepost.builder(url).program(Path.of(program)).takeover(true).open();
     }
 
     private static Library fencepost(Fencepost locks) {
-        Options options = Options.waitForever().onLoss(loss -> LOSSES.incrementAndGet());
+        Options options = Options.waitForever();
         return name -> locks.lock(name, options);
     }
 

@@ -42,6 +42,7 @@ def test_only_a_run_of_all_sections_changes_the_stated_version(tmp_path: Path, m
 
     with pytest.raises(SystemExit, match="leave out --only"):
         page.state_version(["hot"])
+    page.state_version(["languages"])  # whose table has a mark for its own version
 
     page.state_version(page.SECTIONS)
     page.state_version(["hot"])

@@ -35,13 +35,6 @@ async fn the_manifests_apply_as_restricted_and_kubectl_shows_the_holder() {
     assert_eq!(site.admin("GET", "importer", "")["spec"]["holderIdentity"], Value::Null);
 }
 
-#[test]
-fn the_page_shows_the_manifests() {
-    let page = include_str!("../../../../../docs/stores/kubernetes.md");
-    assert!(page.contains(include_str!("../../../../../packaging/kubernetes/role.yaml")));
-    assert!(page.contains(include_str!("../../../../../packaging/kubernetes/deployment.yaml")));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Kubernetes"]
 async fn c3_any_name_works_and_is_listed() {

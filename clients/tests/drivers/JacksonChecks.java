@@ -1,3 +1,4 @@
+import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
@@ -8,6 +9,8 @@ import fencepost.Options;
 import fencepost.ResultType;
 import java.math.BigDecimal;
 import java.time.DayOfWeek;
+import java.util.AbstractList;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -27,6 +30,12 @@ final class JacksonChecks {
 
     record Unreadable(int id, Map<String, List<Note>> notes) {}
 
+    /** Like an entity with a lazy relationship. */
+    static final class Customer {
+        public String name = "Ann";
+        @JsonIgnore public List<String> orders = new ArrayList<>();
+    }
+
     private JacksonChecks() {}
 
     public static void main(String[] args) throws Exception {
@@ -42,6 +51,21 @@ final class JacksonChecks {
         ResultChecks.expectSame(locks, long.class, 7L);
         ResultChecks.expectSame(locks, Void.class, null);
         ResultChecks.expectSame(locks, String.class, null);
+
+        Customer customer = new Customer();
+        customer.orders = new AbstractList<>() {
+            @Override
+            public String get(int index) {
+                return "order";
+            }
+
+            @Override
+            public int size() {
+                throw new IllegalStateException("the session is closed");
+            }
+        };
+        locks.once("customer", Customer.class, Options.tryOnce(), lease -> customer);
+        Check.equal(locks.once("customer", Customer.class, Options.tryOnce(), lease -> null).name, "Ann");
 
         // A host without Jackson finds Jackson's text, under the same payload.
         Options options = Options.tryOnce().payload(paid);

@@ -1,4 +1,8 @@
 import com.google.gson.Gson;
+import com.google.gson.GsonBuilder;
+import com.google.gson.JsonDeserializer;
+import com.google.gson.JsonPrimitive;
+import com.google.gson.JsonSerializer;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
 import fencepost.InvalidRequestException;
@@ -57,6 +61,8 @@ final class ResultChecks {
 
     record Booking(Collection<?> seats) {}
 
+    record Tree(DayOfWeek day, UUID id, Number size, Set<String> tags, List<Tree> children) {}
+
     record Slot(DayOfWeek day) {}
 
     private ResultChecks(Fencepost locks) {
@@ -78,6 +84,8 @@ final class ResultChecks {
         expectSame(locks, Map.class, Collections.singletonMap("coupon", null));
         expectSame(locks, int.class, 7);
         expectSame(locks, Void.class, null);
+        Tree leaf = new Tree(DayOfWeek.MONDAY, UUID.randomUUID(), null, Set.of("a", "b"), List.of());
+        expectSame(locks, Tree.class, new Tree(null, null, null, Set.of(), List.of(leaf)));
         expectSame(Fencepost.builder("memory:results").gson(new Gson()).open(), Map.class, numbers);
 
         expectNotKept(Outcome.class, new Declined());
@@ -101,6 +109,24 @@ final class ResultChecks {
         expectSame(locks, new ResultType<List<Ticket>>() {}, List.of(ticket));
         expectSame(locks, new ResultType<Map<String, List<Payment>>>() {}, Map.of("all", payments));
         expectSame(locks, new ResultType<Result<Ticket>>() {}, new Ok<>(ticket));
+    }
+
+    /** The program's own adapters come before ours. */
+    void ownAdapters() throws InterruptedException {
+        Gson gson = new GsonBuilder()
+                .registerTypeAdapter(Instant.class, (JsonSerializer<Instant>) (time, type, context) ->
+                        new JsonPrimitive(time.getEpochSecond()))
+                .registerTypeAdapter(Instant.class, (JsonDeserializer<Instant>) (json, type, context) ->
+                        Instant.ofEpochSecond(json.getAsLong()))
+                .registerTypeAdapter(Payment.class, (JsonDeserializer<Payment>) (json, type, context) ->
+                        context.deserialize(json, Paid.class))
+                .create();
+        Fencepost own = Fencepost.builder("memory:results").gson(gson).open();
+        expectSame(own, Payment.class, new Paid("7"));
+        own.once("time", Instant.class, NOW.payload(Instant.EPOCH), lease -> Instant.ofEpochSecond(7));
+        Check.equal(own.once("time", long.class, NOW.payload(0), lease -> 0L), 7L);
+        own.once("paid", Payment.class, NOW, lease -> new Paid("7"));
+        Check.equal(own.once("paid", Object.class, NOW, lease -> null), Map.of("receipt", "7"));
     }
 
     void refusedTypes() {

@@ -219,6 +219,7 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
   const onceChecks = {
     "ResultChecks plainResults": "once returns what its work returned, or else stores no result",
     "ResultChecks typedResults": "a retry of once gets the same generic or sealed type",
+    "ResultChecks ownAdapters": "once prefers the adapters of the program's own Gson",
     "ResultChecks refusedTypes": "once refuses a type that a retry could not get, before the work",
     "ResultChecks workThatHasNotRun": "work that has not run yet is neither stored as done nor released as finished",
     "ResultChecks stablePayloads": "sets and bytes are stable payloads of once",

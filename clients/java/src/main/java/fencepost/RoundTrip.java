@@ -37,6 +37,8 @@ final class RoundTrip {
             if (type.isAnonymousClass() || type.isLocalClass()) {
                 throw changed(type, "null; declare it as a record or a static class");
             }
+        } else if (isEmpty(copy) && isContainer(original)) {
+            return flattened; // if the field was left out, the original can be an ORM's lazy collection
         } else if (original instanceof Map<?, ?> originals && copy instanceof Map<?, ?> copies) {
             Map<String, Object> byText = new HashMap<>();
             copies.forEach((key, value) -> byText.put(String.valueOf(key), value));
@@ -71,6 +73,14 @@ final class RoundTrip {
                 }
             }
         }
+    }
+
+    private static boolean isContainer(Object value) {
+        return value instanceof Collection || value instanceof Map;
+    }
+
+    private static boolean isEmpty(Object value) {
+        return value instanceof Map<?, ?> map ? map.isEmpty() : value instanceof Collection<?> all && all.isEmpty();
     }
 
     /** The caller has made the field accessible. */

@@ -15,11 +15,22 @@ export function witnessStop(signal: AbortSignal): () => boolean {
     Object.defineProperty(signal, name, { get, configurable: true });
   }
 
-  // `AbortSignal.any` adds no listener, and only leaves a property of its own on the signal.
-  const countLinks = () => Object.getOwnPropertySymbols(signal).length;
   signal.addEventListener("abort", () => {
-    wasSeen ||= getEventListeners(signal, "abort").length > 1 || countLinks() > ownLinks;
+    wasSeen ||= !showsLinks() || getEventListeners(signal, "abort").length > 1 || countLinks(signal) > ownLinks;
   });
-  const ownLinks = countLinks();
+  const ownLinks = countLinks(signal);
   return () => wasSeen;
+}
+
+/** `AbortSignal.any` adds no listener, and only leaves a property of its own on the signal. */
+function countLinks(signal: AbortSignal): number {
+  return Object.getOwnPropertySymbols(signal).length;
+}
+
+/** Node doesn't promise that property, and other runtimes lack it. Without it, every abort has to count as seen. */
+function showsLinks(): boolean {
+  const { signal } = new AbortController();
+  const before = countLinks(signal);
+  AbortSignal.any?.([signal]);
+  return countLinks(signal) > before;
 }

@@ -128,7 +128,7 @@ async function followSteps(id: number, lease: Held, report: Report): Promise<str
 function unconvertible(kind: string): unknown {
   const cycle: unknown[] = [];
   cycle.push(cycle);
-  return { cycle, number: NaN, class: { toJSON: () => JSON.parse("") } }[kind];
+  return { cycle, number: [NaN], class: { toJSON: () => JSON.parse("") } }[kind];
 }
 
 async function crowd(locks: Fencepost, { name, options }: Start): Promise<number> {

@@ -172,7 +172,8 @@ class TransactionOnce:
                 await transaction.execute(self._statement("sqlite_reserve", self._key, self._fingerprint))
         except BaseException as error:
             await self._roll_back()
-            if has_code(error, _codes.UNKNOWN_TABLE, _codes.UNKNOWN_SCHEMA) or "no such table" in str(error):
+            is_missing = has_code(error, _codes.UNKNOWN_TABLE, _codes.UNKNOWN_SCHEMA) or "no such table" in str(error)
+            if is_missing and any(part in str(error) for part in self._table.split(".")):  # and not one of a flush
                 raise Invalid(
                     f"the table {self._table} does not exist, so the work has not run; call `create_once_table` in a "
                     "migration, or when the program starts"
@@ -262,6 +263,10 @@ def without_loop(steps: Coroutine[Any, Any, Result]) -> Result:
         steps.send(None)
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]
+    except RuntimeError as error:
+        if isinstance(error.__cause__, StopIteration) and str(error) == "coroutine raised StopIteration":
+            raise error.__cause__ from None  # the work's own exception
+        raise
     raise AssertionError("a blocking library awaits nothing")
 
 

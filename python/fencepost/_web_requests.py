@@ -78,9 +78,9 @@ class AnsweredRequest:
         loop.call_soon_threadsafe(look)
 
 
-def is_held_by_blocking_dependency(frame: FrameType) -> bool:
+def is_held_by_blocking_dependency(frame: FrameType | None) -> bool:
     """Return whether the lock that this frame is taking stays held across the `yield` of a plain `def` dependency."""
-    if "anyio" not in sys.modules:
+    if frame is None or "anyio" not in sys.modules:  # a greenlet can begin with our own method
         return False
     *frames, outermost = entering_frames(frame)
     generators = list(filter(is_generator, frames))

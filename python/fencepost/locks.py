@@ -154,7 +154,7 @@ class Lock(BaseLock[Lease]):
 
         The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
-        self._refuse_dependency(sys._getframe(1))
+        self._refuse_dependency(sys._getframe().f_back)
         lease = self._take()
         lease._keep(running())
         return lease
@@ -171,7 +171,7 @@ class Lock(BaseLock[Lease]):
         warn_of_blocked_loop(self._options.wait)
         return Lease(run(call), self, current_caller())
 
-    def _refuse_dependency(self, frame: FrameType) -> None:
+    def _refuse_dependency(self, frame: FrameType | None) -> None:
         if not (self._names and is_held_by_blocking_dependency(frame)):
             return
         if self._options.wait is None or _native.seconds(self._options.wait) > 0:
@@ -187,7 +187,7 @@ class Lock(BaseLock[Lease]):
         )
 
     def __enter__(self) -> Lease:
-        self._refuse_dependency(sys._getframe(1))
+        self._refuse_dependency(sys._getframe().f_back)
         lease = self._take().__enter__()
         self._push(lease)
         return lease

@@ -181,12 +181,24 @@ def until(holds: Callable[[], object]) -> None:
         time.sleep(0.01)
 
 
-def recipe(title: str) -> str:
-    """The first program below a heading of the Python pages."""
-    pages = "".join(page.read_text() for page in PAGES.glob("languages/python*.md"))
-    found = re.search(rf"^#+ {re.escape(title)}\n.*?```python\n(.*?)```", pages, re.DOTALL | re.MULTILINE)
-    assert found, f"no page has the recipe {title!r}"
-    return found[1]
+def examples(page: str, language: str = "python") -> list[tuple[str, str]]:
+    """The heading and the code of each example on the pages below `docs` that match this pattern."""
+    found = []
+    for path in sorted(PAGES.glob(page)):
+        heading = ""
+        for part in re.finditer(r"^#+ ([^\n]*)|^```([^\n]*)\n(.*?)^```", path.read_text(), re.DOTALL | re.MULTILINE):
+            heading = part[1] or heading
+            if part[2] == language:
+                found.append((heading, part[3]))
+    assert found, f"{page} has no example in {language}"
+    return found
+
+
+def recipe(title: str, page: str = "languages/python*.md") -> str:
+    """The first program below a heading."""
+    found = [code for heading, code in examples(page) if heading == title]
+    assert found, f"{page} has no recipe {title!r}"
+    return found[0]
 
 
 def run(text: str, **names: Any) -> dict[str, Any]:

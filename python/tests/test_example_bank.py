@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import sys
 from pathlib import Path
 
-from conftest import PAGES, Servers
+from conftest import Servers, examples
 from shops import Shop
 
 BANK = Path(__file__).parents[2] / "examples/bank"
@@ -24,9 +23,8 @@ def test_the_tests_of_the_example_bank_pass(servers: Servers) -> None:
 
 
 def test_the_recipes_quote_the_example_bank() -> None:
-    page = (PAGES / "languages/python-recipes.md").read_text()
-    section = page[page.index("## FastAPI") : page.index("### A lease as a dependency")]
+    headings, code = zip(*examples("languages/python-recipes.md"))
+    quotes = code[headings.index("Lock a transaction") : headings.index("A lease as a dependency")]
     source = "".join(file.read_text() for file in BANK.rglob("*.py"))
-    quotes = re.findall("```python\n(.*?)```", section, re.DOTALL)
     assert quotes
     assert [quote for quote in quotes if quote not in source] == []

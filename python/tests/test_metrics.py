@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterator
 
 import pytest
-from conftest import PAGES, Program, run, until
+from conftest import Program, recipe, run, until
 from prometheus_client import REGISTRY
 
 import fencepost
@@ -19,9 +18,7 @@ def no_hook_afterwards() -> Iterator[None]:
 
 
 def test_the_recipe_shows_prometheus_a_wait_behind_a_holder(redis_url: str, namespace: str) -> None:
-    found = re.search(r"```python\n(.*?)```", (PAGES / "operations/monitoring.md").read_text(), re.DOTALL)
-    assert found
-    locks = run(found[1], url=redis_url)["locks"]
+    locks = run(recipe("Python", "operations/monitoring.md"), url=redis_url)["locks"]
 
     def shows(name: str, value: float, **labels: str) -> None:
         until(lambda: REGISTRY.get_sample_value(name, {"store": "Redis", "group": "orders/", **labels}) == value)

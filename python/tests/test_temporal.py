@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import re
 import shutil
 import signal
 import socket
@@ -18,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from conftest import examples, recipe
 from temporalio import activity, workflow
 from temporalio.client import Client, WorkflowFailureError
 from temporalio.common import WorkflowIDConflictPolicy
@@ -33,7 +33,7 @@ from orders import Orders
 pytestmark = pytest.mark.needs("Temporal")
 
 ROOT = Path(__file__).parents[2]
-PAGE = ROOT / "docs/languages/temporal.md"
+PAGE = "languages/temporal.md"
 EXAMPLES = ROOT / "python/examples/temporal"
 
 
@@ -60,7 +60,7 @@ def address() -> Iterator[str]:
 
 
 def test_the_examples_print_what_the_page_shows(address: str, redis_url: str) -> None:
-    shown = re.findall(r"^\$ python (\S+)\n(.*?)(?=^\$|^```)", PAGE.read_text(), re.DOTALL | re.MULTILINE)
+    shown = [text.removeprefix("$ python ").split("\n", 1) for _, text in examples(PAGE, "text")]
     programs = ["lease.py", "mutex.py", "only_one.py", "pause.py"]
     assert sorted(file for file, _ in shown) == [str((EXAMPLES / name).relative_to(ROOT)) for name in programs]
     settings = {**os.environ, "TEMPORAL_ADDRESS": address, "FENCEPOST_STORE": f"{redis_url}?fence=clock"}
@@ -74,18 +74,13 @@ def test_the_examples_print_what_the_page_shows(address: str, redis_url: str) ->
 
 
 def test_the_code_on_the_page_is_that_of_the_examples() -> None:
-    examples = "".join(file.read_text() for file in EXAMPLES.glob("*.py"))
-    page = PAGE.read_text()
-    blocks = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
-    assert blocks
-    for line in "".join(blocks).splitlines():
-        assert line.strip() in examples
+    source = "".join(file.read_text() for file in EXAMPLES.glob("*.py"))
+    for line in "".join(code for _, code in examples(PAGE)).splitlines():
+        assert line.strip() in source
 
 
 def test_what_advise_prints_starts_one_run(address: str, capsys: pytest.CaptureFixture[str]) -> None:
-    page = (ROOT / "docs/reference/advice.md").read_text()
-    advice = re.search(r"<!-- workflow-id: begin -->\n##[^#]*?```python\n(.*?)```", page, re.DOTALL)
-    assert advice
+    advice = recipe("Workflow id", "reference/advice.md")
 
     async def work(client: Client) -> None:
         names: dict[str, Any] = {
@@ -94,7 +89,7 @@ def test_what_advise_prints_starts_one_run(address: str, capsys: pytest.CaptureF
             "day": "Monday",
             "WorkflowAlreadyStartedError": WorkflowAlreadyStartedError,
         }
-        exec(f"async def start():\n{textwrap.indent(advice[1], '    ')}", names)
+        exec(f"async def start():\n{textwrap.indent(advice, '    ')}", names)
         for _ in range(2):
             await names["start"]()
 
@@ -305,7 +300,7 @@ def test_a_retry_after_a_killed_worker_buys_no_second_label(address: str, tmp_pa
     run(address, work, workflows=[ShipSoon])
 
 
-UNDER_MUTEX = re.findall("```python\n(async with Lock.*?)```", PAGE.read_text(), re.DOTALL)[0]
+UNDER_MUTEX = recipe("The mutex workflow", PAGE)
 
 
 @workflow.defn

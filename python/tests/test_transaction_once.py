@@ -142,6 +142,8 @@ def test_a_session_drops_the_objects_of_failed_work_and_keeps_the_others(bank: s
         for end, words in ends:
             with pytest.raises((Thrown, fencepost.Invalid), match=words):
                 fencepost.sqlalchemy.transaction_once(session, "k", functools.partial(work, end))
+        with pytest.raises(StopIteration):
+            fencepost.sqlalchemy.transaction_once(session, "k", functools.partial(work, iter([]).__next__))
         assert entries(other) == ""
 
         def add() -> Decimal:

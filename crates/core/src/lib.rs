@@ -63,8 +63,8 @@ pub use {
     contract::refusal,
     host::{future, mutex, process, task},
     requests::{
-        answer_limit, batcher, batches, claim_path, cleanup, exchange, hot_locks, known_queue, particulars, per_lock,
-        presence, slots, update, wake_ups,
+        answer_limit, batcher, batches, claim_path, cleanup, demand, exchange, hot_locks, known_queue, outage_timer,
+        particulars, per_lock, presence, slots, update, wake_ups,
     },
     stores::{quorum, record},
     time::{backoff, machine, schedule},

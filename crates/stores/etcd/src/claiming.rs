@@ -20,6 +20,7 @@ use fencepost_core::{
     clock,
     error::{Applied, ErrorKind},
     future::boxed,
+    outage_timer::OutageTimer,
     presence::Presence,
     refusal::Refusal,
 };
@@ -38,9 +39,6 @@ use crate::{
     several, shared,
     waiting::until_called,
 };
-
-/// A waiter fails only after an outage has lasted this long.
-const BRIDGED: Duration = Duration::from_secs(5);
 
 /// A claim that tries once waits at most this long for earlier claims to take their slots. Their clients may be dead.
 const SLOTS_WITHIN: Duration = Duration::from_secs(2);
@@ -152,12 +150,12 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
     // The listener misses nothing from the revision at which the claim got its place.
     let mut waiting = client.claims.take_place(claim.owner());
     let mut pauses = pauses();
-    let mut outage = None;
+    let mut outage = OutageTimer::default();
 
     loop {
         let mut called = false;
         let mut by_fallback = false;
-        if let (Some((place, session)), None) = (&waiting, outage) {
+        if let (Some((place, session)), None) = (&waiting, outage.bridged_until()) {
             client.claims.set_unattended(claim.owner(), None);
             called = until_called(client, claim, place, session).await;
             by_fallback = !called && !session.is_lost();
@@ -165,7 +163,7 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
 
         // The waiter is taking its turn, but a frozen member can delay its read. It must not count as forgotten
         // meanwhile.
-        let reconnecting = outage.map_or(Duration::ZERO, |_| client.connection.connect_span());
+        let reconnecting = outage.bridged_until().map_or(Duration::ZERO, |_| client.connection.connect_span());
         let answered_by = client.clock.now().after(client.connection.retry_span()).after(reconnecting);
         client.claims.set_unattended(claim.owner(), Some(answered_by));
         let place = waiting.as_ref().map(|(place, _)| place);
@@ -179,7 +177,7 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
                 return grant(client, claim, &held, &session);
             }
             Ok((ClaimState::Waits(next), session)) => {
-                outage = None;
+                outage.reset();
                 let same = place.is_some_and(|place| place.ahead == next.ahead);
                 if called && same && next.waits_for == WaitsFor::Deletion {
                     // The claim ahead is still there, so the watch has failed.
@@ -192,8 +190,7 @@ async fn wait_for_turn(client: &Arc<Client>, claim: &Claim) -> Result<Grant, Fai
             Ok((ClaimState::Gone, _)) => waiting = None,
             // The client keeps the place while another member becomes the leader, or the server comes back.
             Err(failure) if failure.cause == Cause::Member => {
-                let now = client.clock.now();
-                if now.since(*outage.get_or_insert(now)) >= BRIDGED {
+                if outage.note_failure(client.clock.now()) {
                     return Err(failure);
                 }
                 clock::sleep(&*client.clock, pauses.pause()).await;

@@ -13,9 +13,10 @@ use std::{sync::Arc, time::Duration};
 
 use fencepost_core::{
     backoff::Backoff,
-    clock::{Moment, Sent},
+    clock::Sent,
     error::{Error, Operation},
     name::{LockName, Namespace},
+    outage_timer::OutageTimer,
     record::CONFIRM_WITHIN,
 };
 
@@ -36,8 +37,6 @@ pub(crate) const LAST_LOOK: Duration = Duration::from_millis(100);
 const FOR_EACH_AHEAD: Duration = Duration::from_millis(6);
 /// How long a waiter can sleep after a lost wake-up. It leaves most of an offer's time for the confirmation.
 const CHECK_EVERY: Duration = Duration::from_millis(400);
-/// Waiters ignore an outage as short as this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// The most locks in one query.
 const CHUNK: usize = 250;
 
@@ -62,7 +61,7 @@ async fn look_for_all(client: &Client) {
     let longest = || FOR_EACH_AHEAD.saturating_mul(client.waiters.least_ahead()).clamp(LAST_LOOK, CHECK_EVERY);
     let pace = || Backoff::new(client.waiters.next_turn().max(FIRST_LOOK), longest());
     let mut backoff = pace();
-    let mut failing_since = None::<Moment>;
+    let mut outage = OutageTimer::default();
     let mut looked = client.clock.now();
     let mut next = looked.after(backoff.pause());
 
@@ -85,14 +84,15 @@ async fn look_for_all(client: &Client) {
         let outcome = look(client, offers).await;
         match outcome {
             Ok(changed) => {
-                (failing_since, looked) = (None, began);
+                outage.reset();
+                looked = began;
                 if changed {
                     backoff = pace();
                 }
             }
             Err(error) => {
                 tracing::debug!(%error, "a look for the waiters failed");
-                if began.since(*failing_since.get_or_insert(began)) >= SHORT_OUTAGE {
+                if outage.note_failure(began) {
                     // Their claims fail in the same way, and their callers decide how long to go on.
                     client.waiters.wake(None);
                 }

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicI32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -15,6 +15,7 @@ use fencepost_core::{
     claim::{Claim, Holding},
     claim_path::{ClaimPath, PathChoice},
     clock::{self, Clock},
+    demand::Demand,
     error::Error,
     exchange::Trail,
     name::Namespace,
@@ -28,7 +29,7 @@ use tokio::sync::watch;
 use tokio_postgres::Row;
 
 use crate::{
-    background::{Demand, Extensions},
+    background::Extensions,
     batch::{BatchSender, Change, Situation, Take, path_of},
     claims::Claims,
     config::{Mode, PostgresConfig},
@@ -76,6 +77,10 @@ pub(crate) struct Client {
     pub(crate) messages: watch::Sender<Messages>,
     pub(crate) home: Arc<Home>,
     pub(crate) demand: Demand,
+    /// The listener runs, or a timer will start it if the client still holds a lock then.
+    pub(crate) will_listen: AtomicBool,
+    /// The callers that need messages, and are neither holders nor waiters.
+    pub(crate) listening_callers: AtomicUsize,
     /// The listener has found a pooler.
     pub(crate) polls: AtomicBool,
     /// Names this client's channel.
@@ -132,6 +137,8 @@ impl Client {
             details: Particulars::default(),
             messages: watch::Sender::new(Messages::Disconnected(None)),
             demand: Demand::default(),
+            will_listen: AtomicBool::new(false),
+            listening_callers: AtomicUsize::new(0),
             polls: AtomicBool::new(false),
             number: AtomicI32::new(random_number()),
             losses: Losses::default(),

@@ -13,6 +13,7 @@ use fencepost_core::{
     hot_locks::HotLocks,
     mutex::Mutex,
     name::LockName,
+    outage_timer::OutageTimer,
     owner::{Owner, OwnerMap},
     schedule::Schedule,
     store::Losses,
@@ -116,8 +117,8 @@ struct Entry {
 #[derive(Debug, Default)]
 struct Awaited {
     owners: HashSet<Owner>,
-    /// The last heartbeat got no answer.
-    unanswered: bool,
+    /// Times the heartbeats that get no answer. In a cluster, the master of one lock can fail alone.
+    outage: OutageTimer,
 }
 
 /// The server's reply to a heartbeat.
@@ -277,9 +278,22 @@ impl Claims {
         state.alarm
     }
 
-    /// Notes whether a heartbeat got no answer, and returns whether the one before got none.
-    pub(crate) fn set_unanswered(&self, name: &LockName, unanswered: bool) -> bool {
-        self.state.lock().locks.get_mut(name).is_some_and(|lock| std::mem::replace(&mut lock.unanswered, unanswered))
+    /// Notes that a heartbeat got no answer, and returns whether the waiters must learn of the outage.
+    pub(crate) fn note_unanswered(&self, name: &LockName) -> bool {
+        let mut state = self.state.lock();
+        let Some(Awaited { outage, .. }) = state.locks.get_mut(name) else { return false };
+        let is_long = outage.note_failure(self.clock.now());
+        if !is_long && let Some(at) = outage.bridged_until() {
+            state.heartbeats.bring_forward(name, at);
+            self.advance_alarm(&mut state);
+        }
+        is_long
+    }
+
+    pub(crate) fn note_answered(&self, name: &LockName) {
+        if let Some(lock) = self.state.lock().locks.get_mut(name) {
+            lock.outage.reset();
+        }
     }
 
     /// The waiters at a lock that have a place as far as this client knows.

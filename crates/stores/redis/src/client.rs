@@ -1,12 +1,13 @@
 //! The state that all operations share: the servers, the names of the keys, and the waiters of this client.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::AtomicBool};
 
 use fencepost_core::{
     batcher::Batcher,
     claim::Claimant,
     claim_path::PathChoice,
     clock::Clock,
+    demand::Demand,
     error::Error,
     exchange::Trail,
     name::{LockName, Namespace},
@@ -15,12 +16,12 @@ use fencepost_core::{
     task::Home,
 };
 use redis::cmd;
+use tokio::sync::Notify;
 
 use crate::{
     batch::BatchSender,
     claims::Claims,
     connection::request::{Delivery, Reply},
-    demand::ListenerState,
     failure::Failure,
     keys::Keys,
     record,
@@ -42,7 +43,11 @@ pub(crate) struct Client {
     /// Each grant has a fence from the server's clock, as `fence=clock` asks.
     is_fenced: bool,
     pub(crate) home: Home,
-    pub(crate) listener: ListenerState,
+    pub(crate) demand: Demand,
+    /// A task waits for messages, so the listener must not put its connection off.
+    pub(crate) hurry: Notify,
+    /// Whether the listener has ever tried to connect.
+    pub(crate) has_listened: AtomicBool,
     details: Particulars,
 }
 
@@ -66,7 +71,9 @@ impl Client {
             clock,
             is_fenced,
             home: Home::here(),
-            listener: ListenerState::default(),
+            demand: Demand::default(),
+            hurry: Notify::new(),
+            has_listened: AtomicBool::new(false),
             details: Particulars::default(),
         })
     }

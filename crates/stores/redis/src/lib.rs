@@ -57,7 +57,6 @@ mod client;
 mod cluster;
 mod config;
 mod connection;
-mod demand;
 mod diagnosis;
 mod failure;
 mod info;

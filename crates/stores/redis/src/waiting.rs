@@ -29,7 +29,7 @@ use crate::{
 
 /// Starts to listen for messages, unless the client does so already.
 pub(crate) fn listen(client: &Arc<Client>) {
-    if client.listener.demand() && !client.claims.is_closed() {
+    if client.demand.ask() && !client.claims.is_closed() {
         client.home.spawn(listener::run(client.clone()));
     }
 }
@@ -39,7 +39,7 @@ pub(crate) async fn messages(client: &Arc<Client>) -> Result<Messages, Failure> 
     listen(client);
     let mut messages = client.claims.messages.subscribe();
     if *messages.borrow() == Messages::Disconnected {
-        client.listener.hurry.notify_one();
+        client.hurry.notify_one();
     }
 
     let mut why_not = client.claims.why_disconnected.subscribe();

@@ -38,17 +38,15 @@ use super::{
     subscription::{Events, Topic, subscribe},
 };
 use crate::{
-    backoff::Backoff,
     claim::{Claim, Claimed, Grant, Patience},
     clock::{self, Moment, Sent},
     error::{Error, ErrorKind},
     name::LockName,
+    outage_timer::OutageTimer,
     record::records::{self, Seen},
     wake_ups::{MESSAGE_DELAY, WakeUps},
 };
 
-/// Waiters ignore an outage as short as this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 /// The client watches its notifier for so long after the last waiter has gone, since the next one often comes soon.
 const LINGERS: Duration = Duration::from_secs(5);
 /// Locks that are read at the same time, unless one batch has more. Each request can need a connection (W2).
@@ -111,24 +109,23 @@ struct QueueWatcher<'a, B: Backend> {
 impl<B: Backend> QueueWatcher<'_, B> {
     async fn run(mut self) {
         let Client { clock, waiters, .. } = self.client;
-        let mut outage = None;
+        let mut outage = OutageTimer::default();
         loop {
             self.update_subscriptions();
             let has_no_work = waiters.next_due() == Moment::END;
             if has_no_work {
-                outage = None;
+                outage.reset();
                 if clock::within(&**clock, LINGERS, waiters.came.notified()).await.is_none() && waiters.stop_if_idle() {
                     return;
                 }
             } else if let Err(error) = self.step().await {
                 tracing::debug!(%error, "the client cannot update the locks that it waits for");
-                let (began, backoff) = outage.get_or_insert_with(|| (clock.now(), Backoff::default()));
-                if clock.now().since(*began) >= SHORT_OUTAGE {
+                if outage.note_failure(clock.now()) {
                     waiters.wake(None); // their claims fail in the same way, and their callers decide how long to go on
                 }
-                clock::sleep(&**clock, backoff.pause()).await;
+                clock::sleep(&**clock, outage.pause()).await;
             } else {
-                outage = None;
+                outage.reset();
             }
         }
     }

@@ -217,3 +217,33 @@ async fn waiters_join_a_long_queue_without_reading_it() {
         assert_eq!((busy.ahead, busy.holder.unwrap().owner), (Some(ahead), Some(*holder.owner())));
     }
 }
+
+/// The test claims again after each failure, as the library does.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd; slow"]
+async fn w3_a_waiter_that_has_learnt_of_an_outage_keeps_its_place() {
+    let cluster = EtcdCluster::start(1);
+    let network = Network::before(cluster.address(0)).await.unwrap();
+    let cut_off = open(&format!("etcd://{}", network.address)).await.unwrap();
+    let other = client(&cluster).await;
+    let ttl = Duration::from_secs(120);
+    let holder = take(&other, "x", ttl).await;
+    let first = claim("x", ttl);
+    let turn = queue(&cut_off, &first).await;
+    let second = queue(&other, &claim("x", ttl)).await;
+
+    network.set(Condition::Cut);
+    let error = within(Duration::from_secs(40), "the wait ends", turn).await.unwrap().unwrap_err();
+    assert_eq!(error.kind(), ErrorKind::Unavailable);
+    // For longer than the client keeps a waiter that nobody attends to.
+    for _ in 0..5 {
+        cut_off.claim(&first, Patience::Queue).await.unwrap_err();
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+
+    network.set(Condition::Fair);
+    let turn = queue(&cut_off, &first).await;
+    _ = release(&other, &holder).await;
+    within(SOON * 2, "the first waiter has its turn", turn).await.unwrap().unwrap();
+    assert!(!second.is_finished());
+}

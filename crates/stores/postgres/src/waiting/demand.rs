@@ -17,26 +17,22 @@ const LINGER: Duration = Duration::from_secs(3);
 
 /// Starts to listen for messages, unless the client does so already.
 pub(crate) fn listen(client: &Arc<Client>) {
-    let demand = &client.demand;
-    demand.is_planned.store(true, SeqCst);
-    if !demand.was_asked.swap(true, SeqCst) {
-        demand.asked.notify_one();
-    }
-    if !client.claims.is_closed() && !demand.is_started.swap(true, SeqCst) {
+    client.will_listen.store(true, SeqCst);
+    if client.demand.ask() && !client.claims.is_closed() {
         client.home.spawn(run(client.clone()));
     }
 }
 
 /// Listens at least until the result is dropped.
 pub(crate) fn keep_listening(client: &Arc<Client>) -> Presence<impl FnOnce()> {
-    client.demand.guards.fetch_add(1, SeqCst);
+    client.listening_callers.fetch_add(1, SeqCst);
     listen(client);
-    Presence::until(|| _ = client.demand.guards.fetch_sub(1, SeqCst))
+    Presence::until(|| _ = client.listening_callers.fetch_sub(1, SeqCst))
 }
 
 /// Starts to listen if the client still holds a lock after [`WORTH_LISTENING`].
 pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
-    if client.demand.is_planned.swap(true, SeqCst) {
+    if client.will_listen.swap(true, SeqCst) {
         return;
     }
     let home = &client.home;
@@ -44,57 +40,49 @@ pub(crate) fn listen_if_it_lasts(client: &Arc<Client>) {
     home.spawn(async move {
         client.sleep(WORTH_LISTENING).await;
         // First, so that a new grant is either seen below or starts another timer.
-        client.demand.is_planned.store(false, SeqCst);
+        client.will_listen.store(false, SeqCst);
         if client.claims.holds_anything() {
             listen(&client);
         }
     });
 }
 
-/// Runs until the store is closed, whatever it awaits.
+/// Runs until the store is closed or idle.
 async fn run(client: Arc<Client>) {
     tokio::select! {
         () = client.claims.closed.wait() => listener::disconnected(&client),
-        never = listen_on_demand(&client) => never,
+        () = listen_while_needed(&client) => {}
     }
 }
 
-async fn listen_on_demand(client: &Arc<Client>) -> ! {
-    let demand = &client.demand;
+async fn listen_while_needed(client: &Arc<Client>) {
     loop {
         tokio::select! {
             biased;
             never = listener::listen(client) => never,
-            () = stop_when_idle(client) => {}
+            () = client.demand.until_idle(&*client.clock, LINGER, || end_messages_if_idle(client)) => {}
         }
         // Before the look below, so that a new grant is either seen there or starts a timer.
-        demand.is_planned.store(false, SeqCst);
+        client.will_listen.store(false, SeqCst);
         subscription::unsubscribe(client).await;
-        while !demand.was_asked.load(SeqCst) && !is_needed(client) {
-            demand.asked.notified().await;
-        }
-    }
-}
-
-/// Returns once nobody needs messages, and nobody can count on them any more.
-async fn stop_when_idle(client: &Client) {
-    // A caller notes its need before it reads `messages`. So it is either seen here, or sees that no messages come.
-    let stop = |messages: &mut Messages| {
-        let is_idle = !client.demand.was_asked.swap(false, SeqCst) && !is_needed(client);
-        if is_idle {
-            *messages = Messages::Disconnected(None);
-        }
-        is_idle
-    };
-    loop {
-        client.sleep(LINGER).await;
-        if client.messages.send_if_modified(stop) {
+        if !is_needed(client) && client.demand.stop() {
             return;
         }
     }
 }
 
+/// A caller notes its need before it reads `messages`. So it is either seen here, or sees that no messages come.
+fn end_messages_if_idle(client: &Client) -> bool {
+    client.messages.send_if_modified(|messages| {
+        let is_idle = !is_needed(client);
+        if is_idle {
+            *messages = Messages::Disconnected(None);
+        }
+        is_idle
+    })
+}
+
 fn is_needed(client: &Client) -> bool {
     // In this order: a claim becomes a grant before its guard is dropped.
-    client.demand.guards.load(SeqCst) > 0 || !client.claims.is_empty() || !client.uncollected.is_empty()
+    client.listening_callers.load(SeqCst) > 0 || !client.claims.is_empty() || !client.uncollected.is_empty()
 }

@@ -6,11 +6,11 @@ use std::{
 };
 
 use fencepost_core::{
-    backoff::Backoff,
     claim::LossReason,
     clock::Moment,
     diagnosis::{Finding, Severity},
     error::ErrorKind,
+    outage_timer::OutageTimer,
     primary::Session as _,
 };
 use tokio::task::JoinSet;
@@ -30,8 +30,6 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// How often the task polls where no message comes: behind a pooler, and for a holder with `mode=session`, whose death
 /// sends none.
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(200);
-/// Waiters ignore an outage as short as this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(2);
 
 /// The finding that a pooler makes waiters poll.
 pub(crate) fn pooler() -> Finding {
@@ -42,7 +40,7 @@ pub(crate) fn pooler() -> Finding {
 
 /// Receives messages, or polls if none can come.
 pub(super) async fn listen(client: &Arc<Client>) -> ! {
-    let mut outage = Outage::none();
+    let mut outage = OutageTimer::default();
     loop {
         let ended = match subscribe(client).await {
             Ok(Some(session)) => {
@@ -71,9 +69,9 @@ pub(super) async fn listen(client: &Arc<Client>) -> ! {
             client.messages.send_replace(Messages::Disconnected(Some(failure)));
         }
 
-        let pause = outage.pause(client);
+        note_failure(client, &mut outage);
         tokio::select! {
-            () = client.sleep(pause) => {}
+            () = client.sleep(outage.pause()) => {}
             never = poll(client) => never,
         }
     }
@@ -89,38 +87,17 @@ pub(super) fn disconnected(client: &Client) {
     }
 }
 
-/// A time in which the client gets no messages, or its checks fail. Only a check that succeeds ends it, since a server
-/// that accepts the connection may still refuse every statement.
-struct Outage {
-    since: Option<Moment>,
-    backoff: Backoff,
-}
-
-impl Outage {
-    fn none() -> Self {
-        Self { since: None, backoff: Backoff::new(Duration::from_millis(10), Duration::from_secs(1)) }
-    }
-
-    /// The pause before the next try.
-    fn pause(&mut self, client: &Client) -> Duration {
-        self.note_failure(client);
-        self.backoff.pause()
-    }
-
-    fn note_failure(&mut self, client: &Client) {
-        let now = client.clock.now();
-        if now.since(*self.since.get_or_insert(now)) >= SHORT_OUTAGE {
-            // The waiters claim again. Their claims fail in the same way and return the error to their callers, who
-            // decide how long to go on.
-            client.claims.wake_queued();
-        }
+/// In a long outage the waiters claim again, and their claims report the failure to their callers.
+fn note_failure(client: &Client, outage: &mut OutageTimer) {
+    if outage.note_failure(client.clock.now()) {
+        client.claims.wake_queued();
     }
 }
 
 /// Receives messages until the connection breaks. The regular check uses the same connection, and so shows whether it
 /// still works. A message does not wait for the check, since a check of thousands of waiters can take longer than a
 /// waiter has to confirm a hand-over.
-async fn receive(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Result<(), Failure> {
+async fn receive(client: &Arc<Client>, session: &Arc<Session>, outage: &mut OutageTimer) -> Result<(), Failure> {
     let reading = async {
         let mut messages = session.wire.messages.lock().await;
         while let Some(message) = messages.recv().await {
@@ -136,7 +113,7 @@ async fn receive(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outa
 }
 
 /// Checks the claims and passes on the locks whose leases have ended, until the client must give up the session.
-async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mut Outage) -> Failure {
+async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mut OutageTimer) -> Failure {
     let mut passing_on = JoinSet::new();
     let mut checked_at = None;
     let mut pauses_until = client.clock.now();
@@ -157,13 +134,15 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
             match check(client, session, &mut checked_at).await {
                 Ok(true) => {
                     client.connection.note_use();
-                    *outage = Outage::none();
+                    // Only a check ends an outage, since a server can accept connections and refuse every statement.
+                    outage.reset();
                 }
                 Ok(false) => {}
                 Err(failure) if keeps_session(client, session, &failure, checked_at.unwrap_or(began)) => {
                     tracing::debug!(?failure, "a regular check failed");
                     client.claims.announce_all_again();
-                    pauses_until = client.clock.now().after(outage.pause(client));
+                    note_failure(client, outage);
+                    pauses_until = client.clock.now().after(outage.pause());
                 }
                 Err(failure) => return failure,
             }
@@ -245,7 +224,7 @@ async fn poll(client: &Arc<Client>) -> ! {
     let mut passing_on = JoinSet::new();
     let mut unchecked = Vec::new();
     let mut announce_at = Moment::default();
-    let mut outage = Outage::none();
+    let mut outage = OutageTimer::default();
 
     loop {
         let checked = async {
@@ -270,10 +249,10 @@ async fn poll(client: &Arc<Client>) -> ! {
         };
 
         match checked.await {
-            Ok(()) => outage = Outage::none(),
+            Ok(()) => outage.reset(),
             Err(failure) => {
                 tracing::debug!(?failure, "a regular check failed");
-                outage.note_failure(client);
+                note_failure(client, &mut outage);
             }
         }
         pause(client, &mut passing_on, POLL_EVERY).await;

@@ -1,12 +1,13 @@
 //! A waiter's turn: it has places at every server, collects votes, and confirms them once they are a quorum.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use fencepost_core::{
     backoff::jitter,
     claim::{Claim, Grant},
     clock::Moment,
     error::{Error, ErrorKind, Operation},
+    outage_timer::OutageTimer,
 };
 use futures_util::{StreamExt, stream::FuturesUnordered};
 
@@ -21,9 +22,6 @@ use crate::{
     claims::{Notice, Waiter},
     failure::Failure,
 };
-
-/// Waiters ignore an outage as short as this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
 /// Waits until a queued claim is granted.
 pub(super) async fn turn(client: &QuorumClient, claim: &Claim) -> Result<Grant, Error> {
@@ -73,7 +71,7 @@ struct Turn<'a> {
     trails: Trails<'a>,
     requests: Vec<PlaceRequest>,
     pause_until: Moment,
-    failing_since: Option<Moment>,
+    outage: OutageTimer,
 }
 
 /// The last request to one server for a place.
@@ -96,7 +94,7 @@ impl<'a> Turn<'a> {
             trails: Trails::new(claim, client.quorum),
             requests: client.nodes.iter().map(|_| PlaceRequest::default()).collect(),
             pause_until: Moment::default(),
-            failing_since: None,
+            outage: OutageTimer::default(),
         }
     }
 
@@ -139,22 +137,19 @@ impl<'a> Turn<'a> {
             .filter_map(|(node, request)| Some((node, request.failure.clone()?)))
             .collect();
         if failures.len() <= self.client.quorum.spare() {
-            self.failing_since = None;
+            self.outage.reset();
             return None;
         }
-        let now = self.client.clock.now();
-        let since = *self.failing_since.get_or_insert(now);
+        let is_long = self.outage.note_failure(self.client.clock.now());
         let passes = failures.iter().all(|(_, failure)| failure.kind == ErrorKind::Unavailable);
-        (!passes || now.since(since) >= SHORT_OUTAGE)
-            .then(|| self.client.failed(Operation::Wait, Some(self.claim.name()), &failures))
+        (!passes || is_long).then(|| self.client.failed(Operation::Wait, Some(self.claim.name()), &failures))
     }
 
     fn wake_at(&self) -> Moment {
         let idle = self.requests.iter().zip(&self.places.at).filter(|(request, _)| !request.under_way);
         let due = idle.filter_map(|(_, place)| place.due()).min();
-        let failed = self.failing_since.map(|since| since.after(SHORT_OUTAGE));
         let paused = self.has_quorum(self.client.clock.now()).then_some(self.pause_until);
-        [due, failed, paused].into_iter().flatten().min().unwrap_or(Moment::END)
+        [due, self.outage.bridged_until(), paused].into_iter().flatten().min().unwrap_or(Moment::END)
     }
 
     fn noticed(&mut self, node: usize, notice: Notice) {

@@ -80,7 +80,7 @@ async fn heartbeat(client: &Client, name: &LockName) {
 
     match send(client, name).await {
         Ok(reply) => {
-            claims.set_unanswered(name, false);
+            claims.note_answered(name);
             let waiting = claims.compare(name, &before, &reply);
             if waiting.len() > reply.queued {
                 match without_a_place(client, name, &waiting, reply.queued).await {
@@ -91,9 +91,8 @@ async fn heartbeat(client: &Client, name: &LockName) {
                 }
             }
         }
-        // The waiters ignore a short outage. In a longer one each of them claims again, and its claim reports the
-        // failure.
-        Err(failure) if failure.kind == ErrorKind::Unavailable && !claims.set_unanswered(name, true) => {}
+        Err(failure) if failure.kind == ErrorKind::Unavailable && !claims.note_unanswered(name) => {}
+        // Their claims report the failure to the callers.
         Err(_) => before.iter().for_each(|owner| claims.wake(owner, Notice::ClaimAgain)),
     }
 }

@@ -5,18 +5,18 @@
 //! **After each gap in the messages, the client renews all its leases at once.** It may have missed that a lock was
 //! broken, and the new connection may lead to a server that never had a grant. Rejected: waiting for each lease's next
 //! renewal. That is up to a third of its TTL, in which two clients may hold the lock.
-//!
-//! **The listener ends when the client no longer holds, awaits or watches anything.** So an idle client has one
-//! connection and sends nothing. The next grant or wait starts it again.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use fencepost_core::{
-    backoff::Backoff,
     clock,
     diagnosis::{Finding, Severity},
     error::Operation,
     exchange::Trail,
+    outage_timer::OutageTimer,
 };
 use futures_util::StreamExt;
 use redis::{aio::PubSubStream, cmd};
@@ -30,17 +30,17 @@ use crate::{
     connection::{
         Subscriber,
         request::{Delivery, Request},
-        server::{PING_EVERY, until_dead},
+        server::until_dead,
     },
     failure::{Failure, forbids},
 };
 
 /// How often the client checks whether messages are still forbidden. An administrator may allow them at any time.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
+/// How often the listener looks whether it is still needed. It stops within twice this time.
+const LINGER: Duration = Duration::from_secs(5);
 /// After a pause, the client connects for messages only if it still has a lease after this time.
 const SHORT_HOLD: Duration = Duration::from_millis(300);
-/// Waiters ignore an outage as short as this.
-const SHORT_OUTAGE: Duration = Duration::from_secs(1);
 
 /// Runs until the store is closed or idle. The three parts are independent, so a slow connection to one master delays
 /// no hand-over and no heartbeat at another.
@@ -51,7 +51,7 @@ pub(super) async fn run(client: Arc<Client>) {
     loop {
         tokio::select! {
             () = claims.closed.wait() => return,
-            () = until_idle(&client) => {}
+            () = client.demand.until_idle(&*client.clock, LINGER, || !claims.need_messages()) => {}
             never = listen(&client, &gap) => never,
             never = receive_from_shards(&client, &gap) => never,
             never = keep_sending_heartbeats(&client, &gap) => never,
@@ -63,16 +63,7 @@ pub(super) async fn run(client: Arc<Client>) {
         if *claims.messages.borrow() == Messages::Received {
             claims.messages.send_replace(Messages::Disconnected);
         }
-        if client.listener.stop() {
-            return;
-        }
-    }
-}
-
-async fn until_idle(client: &Client) {
-    loop {
-        clock::sleep(&*client.clock, PING_EVERY).await;
-        if !client.listener.take_demand() && !client.claims.need_messages() {
+        if client.demand.stop() {
             return;
         }
     }
@@ -80,7 +71,7 @@ async fn until_idle(client: &Client) {
 
 /// A client that takes a short lock now and then would otherwise open a connection for each.
 async fn until_worth_connecting(client: &Client) {
-    while clock::within(&*client.clock, SHORT_HOLD, client.listener.hurry.notified()).await.is_none() {
+    while clock::within(&*client.clock, SHORT_HOLD, client.hurry.notified()).await.is_none() {
         if client.claims.need_messages() {
             return;
         }
@@ -89,12 +80,11 @@ async fn until_worth_connecting(client: &Client) {
 
 async fn listen(client: &Client, gap: &Notify) -> ! {
     let claims = &client.claims;
-    if client.listener.has_tried() {
+    if client.has_listened.load(Relaxed) {
         until_worth_connecting(client).await;
     }
 
-    let mut backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
-    let mut disconnected_since = None;
+    let mut outage = OutageTimer::default();
     let mut polls = *claims.messages.borrow() == Messages::Forbidden;
 
     loop {
@@ -102,14 +92,13 @@ async fn listen(client: &Client, gap: &Notify) -> ! {
             clock::sleep(&*client.clock, TRY_AGAIN).await; // the heartbeats come often enough to replace the messages
         }
 
-        let may_have_missed_a_loss = client.listener.begin_try();
+        let may_have_missed_a_loss = client.has_listened.swap(true, Relaxed);
         let connected = connect(client).await;
         claims.why_disconnected.send_replace(connected.as_ref().err().cloned());
 
         match connected {
             Ok(Subscriber { sink, stream, server, .. }) => {
-                disconnected_since = None;
-                backoff = Backoff::new(Duration::from_millis(10), Duration::from_secs(1));
+                outage.reset();
                 claims.messages.send_replace(Messages::Received);
                 if std::mem::take(&mut polls) {
                     claims.wake_queued(); // the queue has them as waiters that poll; a new claim corrects that
@@ -137,11 +126,10 @@ async fn listen(client: &Client, gap: &Notify) -> ! {
                 polls = true;
             }
             Err(_) => {
-                let now = client.clock.now();
-                if now.since(*disconnected_since.get_or_insert(now)) >= SHORT_OUTAGE {
+                if outage.note_failure(client.clock.now()) {
                     claims.wake_queued(); // their claims report the failure to the callers
                 }
-                clock::sleep(&*client.clock, backoff.pause()).await;
+                clock::sleep(&*client.clock, outage.pause()).await;
             }
         }
     }

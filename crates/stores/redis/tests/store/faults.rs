@@ -13,9 +13,10 @@ use fencepost_core::{
     store::Store,
 };
 use fencepost_servers::{Condition, Network, RedisServer};
+use futures_util::future::join_all;
 use tokio::net::{TcpListener, TcpStream};
 
-use super::{SOON, TTL, answered, claim, client, ms, name, open, queue, release, take, within};
+use super::{SOON, TTL, answered, claim, client, ms, name, open, queue, redlock, release, take, within};
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
@@ -145,14 +146,25 @@ async fn c2_a_claim_that_finds_its_own_record_and_then_fails_is_not_called_not_a
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Redis"]
-async fn c2_a_waiter_learns_of_an_outage() {
-    let server = RedisServer::start();
-    let store = client(&server).await;
-    take(&store, "x", TTL).await;
-    let turn = queue(&store, &claim("x", TTL)).await;
-    server.kill();
-    let error = within(Duration::from_secs(10), "the wait ends", turn).await.unwrap().unwrap_err();
-    assert_eq!(error.kind(), ErrorKind::Unavailable);
+async fn c2_a_waiter_learns_of_an_outage_after_two_seconds() {
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let hosts = servers.each_ref().map(|server| server.address().to_string()).join(",");
+    let quorum = redlock::open(&format!("redlock://{hosts}?{}", redlock::HEALTHY)).await.unwrap();
+    let mut turns = Vec::new();
+    for (store, lock) in [(&client(&servers[0]).await, "x"), (&quorum, "y")] {
+        take(store, lock, TTL).await;
+        turns.push(queue(store, &claim(lock, TTL)).await);
+    }
+
+    let began = BootClock.now();
+    servers.iter().for_each(RedisServer::kill);
+    join_all(turns.into_iter().map(async |turn| {
+        let error = within(Duration::from_secs(15), "the wait ends", turn).await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::Unavailable);
+        let took = BootClock.now().since(began);
+        assert!(took >= Duration::from_secs(2), "after {took:?}: {error}");
+    }))
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -15,6 +15,7 @@
 
 mod current;
 mod health;
+mod last_use;
 mod rules;
 #[cfg(test)]
 mod tests;
@@ -24,6 +25,7 @@ use std::{pin::Pin, sync::Arc};
 pub use self::{
     current::Current,
     health::{Health, Silence},
+    last_use::{IDLE_AFTER, LastUse},
     rules::{Delivery, Fault},
 };
 pub use crate::contract::trail::{Outcome, Trail};

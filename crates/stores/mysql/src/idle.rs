@@ -4,25 +4,19 @@
 //!
 //! **A client keeps its connection while it holds a lock,** however rarely it renews. A full server would refuse the
 //! renewal a new one, and a grant of `mode=session` ends with it. Waiters and watchers poll, so they are never idle.
-//!
-//! **After a pause, a ping with a short limit goes before the statement.** A proxy may have dropped the connection
-//! without a word, and the statement would wait out its whole timeout. Rejected: regular pings, which keep a database
-//! awake.
 
 use std::{collections::HashMap, time::Duration};
 
 use fencepost_core::{
     claim::{Claim, Holding},
     clock::Moment,
+    exchange::IDLE_AFTER,
     mutex::Mutex,
     name::LockName,
     owner::Owner,
 };
 
 use crate::config::Mode;
-
-/// Proxies keep a quiet connection for longer, and a lease with the default TTL is renewed sooner.
-const DOUBT_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Debug)]
 pub(crate) struct Idle {
@@ -63,11 +57,11 @@ impl Idle {
     /// Whether the client replaces a connection that was last `used` then, unless it answers a ping quickly. A holder
     /// does not take that risk: the server may be just slow, and full.
     pub(crate) fn doubts(&self, used: Moment, now: Moment) -> bool {
-        now.since(used) > DOUBT_AFTER && !self.has_grants(now)
+        now.since(used) > IDLE_AFTER && !self.has_grants(now)
     }
 
     fn tracks(&self, claim: &Claim) -> bool {
-        self.mode == Mode::Session || claim.ttl.get() >= self.timeout.min(3 * DOUBT_AFTER)
+        self.mode == Mode::Session || claim.ttl.get() >= self.timeout.min(3 * IDLE_AFTER)
     }
 
     fn has_grants(&self, now: Moment) -> bool {

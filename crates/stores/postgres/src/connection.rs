@@ -1,7 +1,6 @@
 //! The connection to the server that takes writes: finds the server, and connects again after a failure.
 
 mod idle;
-mod last_use;
 mod sending;
 
 use std::{
@@ -16,6 +15,7 @@ use fencepost_core::{
     clock::{Clock, Moment},
     diagnosis::Finding,
     error::Error,
+    exchange::LastUse,
     files::Files,
     future::boxed,
     mutex::Mutex,
@@ -25,10 +25,9 @@ use fencepost_core::{
     tls::Policy,
 };
 use rustls::ClientConfig;
-use tokio::time::timeout;
+use tokio::{task::JoinSet, time::timeout};
 use tokio_postgres::Row;
 
-use self::last_use::Idle;
 use crate::{
     abandoned::AbandonedSessions,
     config::{Host, PostgresConfig},
@@ -62,7 +61,13 @@ pub(crate) struct Connection {
     met_a_locked_row: Mutex<Option<Moment>>,
     /// The client can do without this connection, and must keep nobody else out with it.
     is_spare: bool,
-    idle: Idle,
+    last_use: LastUse,
+    /// The task that tests an idle session holds this lock.
+    testing: tokio::sync::Mutex<()>,
+    /// `None` keeps an idle session.
+    idle_timeout: Option<Duration>,
+    /// The timer that closes an idle session. It ends when it is replaced or dropped.
+    closer: Mutex<JoinSet<()>>,
 }
 
 impl Connection {
@@ -114,7 +119,10 @@ impl Connection {
             abandoned: AbandonedSessions::default(),
             met_a_locked_row: Mutex::default(),
             is_spare: false,
-            idle: Idle::new(idle_timeout),
+            last_use: LastUse::default(),
+            testing: tokio::sync::Mutex::default(),
+            idle_timeout,
+            closer: Mutex::default(),
         }
     }
 
@@ -217,7 +225,7 @@ impl Connection {
         let now = self.clock.now();
         match self.primary.current()? {
             Some(session) if !self.is_in_doubt(&session, now) => {
-                self.idle.note_use(now);
+                self.last_use.set(now);
                 Ok(session)
             }
             _ => boxed(self.tested_or_new_session()).await,

@@ -24,7 +24,7 @@ use std::{
 use fencepost_core::{
     answer_limit::AnswerLimit,
     clock::Clock,
-    exchange::{Current, Health, Trail, Transport},
+    exchange::{Current, Health, LastUse, Trail, Transport},
 };
 use redis::{
     AsyncConnectionConfig, Value,
@@ -61,8 +61,7 @@ pub(crate) struct Connection {
     current: Current<Session, Cause>,
     /// The number of connections made so far.
     generation: AtomicU64,
-    /// When a request last took the connection, in nanoseconds.
-    used_at: AtomicU64,
+    last_use: LastUse,
     /// Whether the client has given the last connection up after timeouts.
     was_silent: AtomicBool,
     next_tag: AtomicU64,
@@ -111,7 +110,7 @@ impl Connection {
             connect_timeout: config.connect_timeout,
             current: Current::new(clock.clone(), |session| session.link.driver.has_ended()),
             generation: AtomicU64::new(0),
-            used_at: AtomicU64::new(0),
+            last_use: LastUse::default(),
             was_silent: AtomicBool::new(false),
             clock,
             // The default is harmless: without random numbers, the client cannot make owner tokens or claim a lock.
@@ -260,7 +259,7 @@ impl Connection {
     fn adopt(&self, link: Link, server: Arc<Server>) -> Result<Arc<Session>, Failure> {
         // These come first, since another task can use the connection at once.
         self.generation.fetch_add(1, Relaxed);
-        self.note_use();
+        self.last_use.set(self.clock.now());
         self.was_silent.store(false, Relaxed);
         self.replication.iter().for_each(|replication| replication.limit.note_connection());
         self.server.send_replace(Some(server));

@@ -1,10 +1,4 @@
 //! What happens to a connection that nobody uses: the client closes it, and tests it before it uses it again.
-//!
-//! # Design
-//!
-//! **An idle client sends no heartbeat.** So a proxy can drop the connection without notice, and the first statement
-//! after a pause would get no answer. A test before that statement costs one round trip. Rejected: sending the
-//! statement itself with a short time limit, since its outcome would then be unknown.
 
 use std::{
     sync::{Arc, Weak, atomic::Ordering::Relaxed},
@@ -13,31 +7,29 @@ use std::{
 
 use fencepost_core::{
     clock::{Clock, Moment},
+    exchange::IDLE_AFTER,
     task,
 };
-use tokio::time::timeout;
+use tokio::{task::JoinSet, time::timeout};
 
 use super::Connection;
 use crate::session::Session;
 
-/// The client tests a connection that was silent for so long. Proxies drop connections after half a minute or more.
-const TEST_AFTER: Duration = Duration::from_secs(10);
-
 impl Connection {
     /// Notes that the connection works, for a caller that keeps its session between statements.
     pub(crate) fn note_use(&self) {
-        self.idle.note_use(self.clock.now());
+        self.last_use.set(self.clock.now());
     }
 
     /// Whether the session must be tested. The time counts from the last statement's time limit, so that a statement in
     /// flight is no silence. The listener watches a session on which grants depend.
     pub(super) fn is_in_doubt(&self, session: &Session, now: Moment) -> bool {
-        now.since(self.idle.used_at()) > self.config.timeout + TEST_AFTER && !session.carries_grants.load(Relaxed)
+        now.since(self.last_use.get()) > self.config.timeout + IDLE_AFTER && !session.carries_grants.load(Relaxed)
     }
 
     /// Gives the current session up if it is in doubt, and does not answer soon. Concurrent callers share one test.
     pub(super) async fn test_if_in_doubt(&self) {
-        let _testing = self.idle.testing.lock().await;
+        let _testing = self.testing.lock().await;
         let Some(session) = self.current().filter(|session| self.is_in_doubt(session, self.clock.now())) else {
             return;
         };
@@ -53,8 +45,10 @@ impl Connection {
     /// Starts the timer that closes a new session.
     pub(super) fn close_when_idle(&self) {
         self.note_use();
-        if let Some(after) = self.idle.timeout {
-            self.idle.set_closer(Some(task::spawn(close_after(after, self.me.clone(), self.clock.clone()))));
+        if let Some(after) = self.idle_timeout {
+            let mut closer = JoinSet::new();
+            task::spawn_in(&mut closer, close_after(after, self.me.clone(), self.clock.clone()));
+            *self.closer.lock() = closer;
         }
     }
 
@@ -62,7 +56,7 @@ impl Connection {
     fn close_if_idle(&self, after: Duration) -> Option<Moment> {
         let session = self.current()?;
         let now = self.clock.now();
-        let due = self.idle.used_at().after(after);
+        let due = self.last_use.get().after(after);
         if now < due {
             return Some(due);
         }

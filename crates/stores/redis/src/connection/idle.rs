@@ -1,48 +1,30 @@
-//! Checks a connection after a pause, since a proxy can drop an idle one without a word.
-//!
-//! # Design
-//!
-//! **The first request after a pause waits for a `PING`.** Rejected: regular pings, which an idle fleet would send for
-//! ever; a new connection after each pause, which a server at `maxclients` would refuse to a holder.
+//! Pings a connection after a pause, and replaces it only if a new one answers.
 
-use std::{
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use fencepost_core::clock::Moment;
+use fencepost_core::exchange::IDLE_AFTER;
 use redis::{Value, aio::ConnectionLike, cmd};
 
 use super::{Connection, Session, link::Link};
 use crate::failure::{Failure, TOO_MANY_CLIENTS};
 
-/// A connection is idle after this time without a request. Renewals of the default TTL come sooner.
-const IDLE_AFTER: Duration = Duration::from_secs(15);
 /// The limit for the check. It leaves time to connect again within a short wait timeout.
 const CHECK_WITHIN: Duration = Duration::from_millis(500);
 
 impl Connection {
     /// Whether no request has used the connection for a while.
     pub(crate) fn is_idle(&self) -> bool {
-        self.is_idle_at(self.clock.now())
-    }
-
-    fn is_idle_at(&self, now: Moment) -> bool {
-        now.since(Moment::from_nanos(self.used_at.load(Relaxed))) >= IDLE_AFTER
-    }
-
-    pub(super) fn note_use(&self) {
-        self.used_at.store(self.clock.now().as_nanos(), Relaxed);
+        self.clock.now().since(self.last_use.get()) >= IDLE_AFTER
     }
 
     /// The connection, unless there is none or it needs a check.
     pub(super) fn usable(&self) -> Result<Option<Arc<Session>>, Failure> {
         let session = self.current.get()?;
         let now = self.clock.now();
-        if self.is_idle_at(now) {
+        if now.since(self.last_use.get()) >= IDLE_AFTER {
             return Ok(None);
         }
-        self.used_at.store(now.as_nanos(), Relaxed);
+        self.last_use.set(now);
         Ok(session)
     }
 
@@ -67,7 +49,7 @@ impl Connection {
 
     /// Marks the connection as used. `None` if it has ended meanwhile.
     fn keep(&self) -> Option<Arc<Session>> {
-        self.note_use();
+        self.last_use.set(self.clock.now());
         self.current.get().ok().flatten()
     }
 }

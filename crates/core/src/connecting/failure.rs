@@ -3,10 +3,13 @@
 
 use std::borrow::Cow;
 
+use futures_util::TryFutureExt;
+
 use crate::{
     error::{Applied, Error, ErrorKind, Operation},
     name::LockName,
     refusal::Refusal,
+    store::BoxFuture,
 };
 
 /// The store-specific cause of a failure. It decides, for instance, whether the store connects again.
@@ -209,4 +212,14 @@ impl<C: Cause> Failure<C> {
         }
         error.in_store(C::STORE).about(name)
     }
+}
+
+/// Boxes the future of a store's operation, and turns its failure into an error that names the operation and the lock.
+pub fn with_context<'a, T, C: Cause>(
+    operation: Operation,
+    name: Option<&'a LockName>,
+    work: impl Future<Output = Result<T, Failure<C>>> + Send + 'a,
+) -> BoxFuture<'a, Result<T, Error>> {
+    // An `async` block would store the future twice.
+    Box::pin(work.map_err(move |failure| failure.error(operation, name)))
 }

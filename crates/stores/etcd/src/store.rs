@@ -9,6 +9,7 @@ use fencepost_core::{
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
+    failure::with_context,
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
@@ -20,8 +21,8 @@ use fencepost_core::{
 use futures_util::TryFutureExt;
 
 use crate::{
-    api::exactly, claiming, client::Client, config::EtcdConfig, detaching, diagnosis, failure::Failure,
-    guard::EtcdGuard, listing, permits, release, renewal,
+    api::exactly, claiming, client::Client, config::EtcdConfig, detaching, diagnosis, guard::EtcdGuard, listing,
+    permits, release, renewal,
 };
 
 /// Keeps locks in an etcd cluster, and uses the revision that created a holder's key as its fence. Dropping it stops its
@@ -134,16 +135,6 @@ impl Drop for EtcdStore {
         self.client.sessions.abandon();
         self.client.connection.close();
     }
-}
-
-/// Boxes the future of an operation, and turns its failure into an error that names the operation and the lock.
-fn with_context<'a, T>(
-    operation: Operation,
-    name: Option<&'a LockName>,
-    work: impl Future<Output = Result<T, Failure>> + Send + 'a,
-) -> BoxFuture<'a, Result<T, Error>> {
-    // An `async` block would store the future twice.
-    Box::pin(work.map_err(move |failure| failure.error(operation, name)))
 }
 
 impl Cells for EtcdStore {

@@ -14,7 +14,6 @@ use fencepost_core::{
     backoff::Backoff,
     cells::{Cell, Change, Changed, Expected, Version},
     clock,
-    error::{Error, Operation},
     name::LockName,
     owner::{OWNER_BYTES, Owner},
     record::Format,
@@ -30,20 +29,20 @@ use crate::{
 /// The first and the longest interval at which a task polls the cell that it waits for.
 const LOOKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
-pub(crate) async fn read(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Error> {
+pub(crate) async fn read(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Failure> {
     let shared = client.clone();
     let together = move |keys: Vec<LockName>| {
         let client = shared.clone();
         async move { find_all(&client, &keys).await }
     };
-    client.cell_reads.read(&client.home, key, find(client, key), together).await.map_err(of(key))
+    client.cell_reads.read(&client.home, key, find(client, key), together).await
 }
 
 /// The plan of a statement needs the same permissions as the statement: here those to add a cell and to change one.
-pub(crate) async fn read_to_change(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Error> {
+pub(crate) async fn read_to_change(client: &Arc<Client>, key: &LockName) -> Result<Option<Cell>, Failure> {
     let plan = "EXPLAIN INSERT INTO fencepost_cells SELECT * FROM fencepost_cells AS other WHERE 1 = 0 \
                 ON DUPLICATE KEY UPDATE fencepost_cells.version = 0";
-    client.connection.call(plan.to_owned()).await.map_err(of(key))?;
+    client.connection.call(plan.to_owned()).await?;
     read(client, key).await
 }
 
@@ -69,28 +68,24 @@ pub(crate) fn is_there() -> String {
     format!("value IS NOT NULL AND (expires_at IS NULL OR expires_at > {NOW} DIV 1000)")
 }
 
-pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, Error> {
-    let made = async {
-        if let Some(version) = update(client, change).await? {
-            return Ok(Changed::Done(version));
-        }
-        if change.expected == Expected::Absent
-            && let Some(version) = insert(client, change).await?
-        {
-            return Ok(Changed::Done(version));
-        }
+pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, Failure> {
+    if let Some(version) = update(client, change).await? {
+        return Ok(Changed::Done(version));
+    }
+    if change.expected == Expected::Absent
+        && let Some(version) = insert(client, change).await?
+    {
+        return Ok(Changed::Done(version));
+    }
 
-        // Nothing was changed. The row shows whether an earlier try has made this change.
-        Ok(match find(client, &change.key).await? {
-            Some(cell) if cell.by == change.by => {
-                wait_for_replicas(client).await?;
-                Changed::Done(cell.version)
-            }
-            found => Changed::Conflict(found),
-        })
-    };
-
-    made.await.map_err(of(&change.key))
+    // Nothing was changed. The row shows whether an earlier try has made this change.
+    Ok(match find(client, &change.key).await? {
+        Some(cell) if cell.by == change.by => {
+            wait_for_replicas(client).await?;
+            Changed::Done(cell.version)
+        }
+        found => Changed::Conflict(found),
+    })
 }
 
 /// MariaDB shows a commit before its replica has confirmed it. A later commit waits for both, if it changes a row. This
@@ -168,21 +163,17 @@ async fn apply(client: &Client, change: &Change, text: String, versions: Window)
 }
 
 /// Completes when the cell may differ from the version `seen`.
-pub(crate) async fn differs(client: &Client, key: &LockName, seen: Option<Version>) -> Result<(), Error> {
+pub(crate) async fn differs(client: &Client, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
     let mut backoff = Backoff::new(LOOKS.0, LOOKS.1);
     let text = format!("SELECT version FROM fencepost_cells WHERE {} AND {}", at(&client.namespace, key), is_there());
     loop {
-        let rows = client.connection.read(text.clone()).await.map_err(of(key))?.rows;
-        let found = rows.first().map(|row| column(row, 0)).transpose().map_err(of(key))?;
+        let rows = client.connection.read(text.clone()).await?.rows;
+        let found = rows.first().map(|row| column(row, 0)).transpose()?;
         if found.map(Version) != seen {
             return Ok(());
         }
         clock::sleep(&*client.clock, backoff.pause()).await;
     }
-}
-
-fn of(key: &LockName) -> impl Fn(Failure) -> Error {
-    |failure| failure.error(Operation::Update, Some(key))
 }
 
 fn cell(row: &Row) -> Result<Cell, Failure> {

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use fencepost_core::{
     clock::wall_unix_ms,
     diagnosis::{self, Finding, Severity},
-    error::{Error, ErrorKind, Operation},
+    error::ErrorKind,
 };
 
 use self::replica::{Upstream, writable_replica};
@@ -34,11 +34,7 @@ const PERMISSION_CHECKS: [&str; 4] = [
 /// Values of settings and counters, by their names.
 struct Server(HashMap<String, String>);
 
-pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
-    findings(client).await.map_err(|failure| failure.error(Operation::Open, None))
-}
-
-async fn findings(client: &Client) -> Result<Vec<Finding>, Failure> {
+pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
     let before = wall_unix_ms(&*client.clock);
     let now: u64 = value(client, &format!("SELECT {NOW} DIV 1000")).await?;
     let after = wall_unix_ms(&*client.clock);

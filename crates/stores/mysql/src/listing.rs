@@ -11,7 +11,7 @@ use std::sync::Arc;
 use fencepost_core::{
     claim::LockState,
     clock::Sent,
-    error::{Error, ErrorKind, Operation},
+    error::ErrorKind,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
 };
@@ -28,10 +28,9 @@ const STEP: usize = 1000;
 /// A page with a limit ends after so many steps, also if it is not full.
 const STEPS_FOR_A_PAGE: usize = 10;
 
-pub(crate) async fn inspect(client: &Arc<Client>, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
+pub(crate) async fn inspect(client: &Arc<Client>, only: Option<&LockName>) -> Result<Vec<LockState>, Failure> {
     let Some(name) = only else { return Ok(list(client, &PageRequest::default()).await?.locks) };
-    let state = read_one(client, name, read_alone(client, name)).await;
-    let state = state.map_err(|failure| failure.error(Operation::Inspect, only))?;
+    let state = read_one(client, name, read_alone(client, name)).await?;
     Ok(state.filter(|state| state.is_in_use()).map(Arc::unwrap_or_clone).into_iter().collect())
 }
 
@@ -77,8 +76,8 @@ pub(crate) async fn expect_primary(client: &Arc<Client>) -> Result<(), Failure> 
     if stays == Some(true) { Ok(()) } else { Err(Failure::unavailable("the server is no longer the primary")) }
 }
 
-pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Error> {
-    let mut page = walk(client, request).await.map_err(|failure| failure.error(Operation::Inspect, None))?;
+pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Failure> {
+    let mut page = walk(client, request).await?;
     page.locks.retain(LockState::is_in_use);
     Ok(page)
 }

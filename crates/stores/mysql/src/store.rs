@@ -11,6 +11,7 @@ use fencepost_core::{
     diagnosis::Finding,
     engine,
     error::{Error, Operation},
+    failure::with_context,
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
@@ -114,25 +115,19 @@ impl Store for MysqlStore {
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
-        Box::pin(listing::inspect(&self.client, only))
+        with_context(Operation::Inspect, only, listing::inspect(&self.client, only))
     }
 
     fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
-        Box::pin(async {
-            holder::find(&self.client, name, owner)
-                .await
-                .map_err(|failure| failure.error(Operation::Inspect, Some(name)))
-        })
+        with_context(Operation::Inspect, Some(name), holder::find(&self.client, name, owner))
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {
-        Box::pin(listing::list(&self.client, request))
+        with_context(Operation::Inspect, None, listing::list(&self.client, request))
     }
 
     fn prune<'a>(&'a self, pruning: &'a Pruning) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async {
-            pruning::prune(&self.client, pruning).await.map_err(|failure| failure.error(Operation::Prune, None))
-        })
+        with_context(Operation::Prune, None, pruning::prune(&self.client, pruning))
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
@@ -160,13 +155,11 @@ impl Store for MysqlStore {
     }
 
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async {
-            listing::expect_primary(&self.client).await.map_err(|failure| failure.error(Operation::Inspect, None))
-        })
+        with_context(Operation::Inspect, None, listing::expect_primary(&self.client))
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Box::pin(async {
+        with_context(Operation::Open, None, async {
             let mut findings = diagnosis::diagnose(&self.client).await?;
             findings.push(cleanup::leftovers(&self.client, &self.cleanup).await);
             Ok(findings)
@@ -191,20 +184,20 @@ impl Store for MysqlStore {
 
 impl Cells for MysqlStore {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(cells::read(&self.client, key))
+        with_context(Operation::Update, Some(key), cells::read(&self.client, key))
     }
 
     fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(cells::read_to_change(&self.client, key))
+        with_context(Operation::Update, Some(key), cells::read_to_change(&self.client, key))
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
         self.cleanup.note_change(&change.key);
-        Box::pin(cells::change(&self.client, change))
+        with_context(Operation::Update, Some(&change.key), cells::change(&self.client, change))
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(cells::differs(&self.client, key, seen))
+        with_context(Operation::Update, Some(key), cells::differs(&self.client, key, seen))
     }
 }
 

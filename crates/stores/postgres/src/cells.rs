@@ -25,21 +25,21 @@ use crate::{
     waiting::{self, CHECK_EVERY, POLL_EVERY},
 };
 
-pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>, Error> {
+pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>, Failure> {
     let with: [Parameter<'_>; 2] = [&client.namespace.as_str(), &key.as_str()];
-    let answer = client.connection.call(Statement::ReadCell, &with).await;
-    let rows = answer.map_err(of(key))?;
-    rows.first().map(cell).map(|cell| cell.ok_or_else(failure::unexpected_answer).map_err(of(key))).transpose()
+    let rows = client.connection.call(Statement::ReadCell, &with).await?;
+    rows.first().map(cell).map(|cell| cell.ok_or_else(failure::unexpected_answer)).transpose()
 }
 
 /// Reads a cell, and checks that this role may change it. It does so by removing an absent cell, which inserts a row
 /// and updates it, and so needs both permissions.
 pub(crate) async fn read_to_change(client: &Client, key: &LockName) -> Result<Option<Cell>, Error> {
     let removal = Change { expected: Expected::Absent, ..Change::remove(key.clone(), Version(0))? };
-    Ok(change(client, &removal).await?.found_instead())
+    let changed = change(client, &removal).await;
+    changed.map(Changed::found_instead).map_err(|failure| failure.error(Operation::Update, Some(key)))
 }
 
-pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, Error> {
+pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, Failure> {
     let namespace = client.namespace.as_str();
     let key = change.key.as_str();
     let mark = mark(client, &change.key);
@@ -55,8 +55,7 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
     let with: [Parameter<'_>; 7] = [&namespace, &key, &by, &expected, &value, &ttl, &mark];
     // Not repeated: if another client has changed the cell after the first try, the second would find a plain conflict,
     // and the caller would make the same change again on top of it. The caller must know that an answer was lost.
-    let answer = client.connection.call_once(Statement::ChangeCell, &with).await;
-    let rows = answer.map_err(of(&change.key))?;
+    let rows = client.connection.call_once(Statement::ChangeCell, &with).await?;
 
     let changed = || {
         let row = rows.first()?;
@@ -67,15 +66,15 @@ pub(crate) async fn change(client: &Client, change: &Change) -> Result<Changed, 
             (false, Some(_)) => Changed::Conflict(Some(cell(row)?)),
         })
     };
-    changed().ok_or_else(failure::unexpected_answer).map_err(of(&change.key))
+    changed().ok_or_else(failure::unexpected_answer)
 }
 
-pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<Version>) -> Result<(), Error> {
+pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
     let _messages = waiting::keep_listening(client);
     let listening = client.cells.listen(mark(client, key));
     loop {
         let notified = listening.rung(); // before the read, so that no change is missed (W1)
-        let pause = if receives_messages(client).await.map_err(of(key))? { CHECK_EVERY } else { POLL_EVERY };
+        let pause = if receives_messages(client).await? { CHECK_EVERY } else { POLL_EVERY };
         let found = read(client, key).await?;
         if found.as_ref().map(|cell| cell.version) != seen {
             return Ok(());
@@ -102,10 +101,6 @@ async fn receives_messages(client: &Arc<Client>) -> Result<bool, Failure> {
 /// The hash that identifies a cell in messages. Every user of the database can read messages, so they omit the name.
 fn mark(client: &Client, key: &LockName) -> String {
     format!("{:016x}", advisory_key(&client.namespace, key))
-}
-
-fn of(key: &LockName) -> impl Fn(Failure) -> Error {
-    |failure| failure.error(Operation::Update, Some(key))
 }
 
 fn cell(row: &Row) -> Option<Cell> {

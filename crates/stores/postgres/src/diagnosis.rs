@@ -5,7 +5,6 @@ use std::{collections::HashMap, time::Duration};
 use fencepost_core::{
     clock::wall_unix_ms,
     diagnosis::{self, Finding, Severity},
-    error::{Error, Operation},
 };
 use futures_util::future::join_all;
 use serde::Deserialize;
@@ -44,34 +43,28 @@ struct Server {
     now_ms: u64,
 }
 
-pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Error> {
-    let failed = |failure: Failure| failure.error(Operation::Open, None);
+pub(crate) async fn diagnose(client: &Client) -> Result<Vec<Finding>, Failure> {
     let connection = &client.connection;
-    let session = connection.session().await.map_err(failed)?;
+    let session = connection.session().await?;
     let before = wall_unix_ms(&*client.clock);
     let text = statements::diagnosis(&session.schema);
     let functions = statements::functions();
-    let rows =
-        connection.in_time(session.query_text(&text, &[(&functions, Type::TEXT_ARRAY)])).await.map_err(failed)?;
+    let rows = connection.in_time(session.query_text(&text, &[(&functions, Type::TEXT_ARRAY)])).await?;
     let after = wall_unix_ms(&*client.clock);
-    let text: &str = one_value(&rows).map_err(failed)?;
-    let server: Server = serde_json::from_str(text).map_err(|_| failed(failure::unexpected_answer()))?;
+    let text: &str = one_value(&rows)?;
+    let server: Server = serde_json::from_str(text).map_err(|_| failure::unexpected_answer())?;
 
     let mut findings = vec![server.disk(), server.standbys()];
     findings.push(diagnosis::clocks(server.now_ms, before..=after).shown_by("server-clock-jumps"));
-    findings.push(if session.is_pooled() {
-        pooler()
-    } else {
-        connection.in_time(balancer(&session)).await.map_err(failed)?
-    });
-    findings.push(connection.in_time(Room::read(&session)).await.map_err(failed)?.finding());
-    findings.push(connection.in_time(snapshot::finding(&session)).await.map_err(failed)?);
+    findings.push(if session.is_pooled() { pooler() } else { connection.in_time(balancer(&session)).await? });
+    findings.push(connection.in_time(Room::read(&session)).await?.finding());
+    findings.push(connection.in_time(snapshot::finding(&session)).await?);
     findings.push(server.time_limits(session.is_pooled(), connection.timeout()));
     findings.push(server.isolation(session.is_pooled()));
-    let is_current = connection.in_time(has_current_functions(&session)).await.map_err(failed)?;
+    let is_current = connection.in_time(has_current_functions(&session)).await?;
     findings.push(if server.keyless { keyless() } else { tables(is_current) });
     findings.push(if session.read_only { read_only() } else { server.permissions() });
-    findings.extend(connection.in_time(Schemas::read(&session)).await.map_err(failed)?.finding());
+    findings.extend(connection.in_time(Schemas::read(&session)).await?.finding());
     findings.extend(primaries(connection).await);
     Ok(findings)
 }

@@ -29,24 +29,22 @@ const MAX_NAMES: usize = 1000;
 /// How many locks one statement describes. Claims and renewals wait behind it.
 const DESCRIBED_TOGETHER: usize = 200;
 
-pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Error> {
-    let failed = |failure: Failure| failure.error(Operation::Inspect, only);
+pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<Vec<LockState>, Failure> {
     if only.is_none() {
-        let names = names::find(client, &PageRequest::default(), usize::MAX).await.map_err(failed)?;
+        let names = names::find(client, &PageRequest::default(), usize::MAX).await?;
         if !names.took_one_step {
-            return describe(client, names.in_use).await.map_err(failed);
+            return describe(client, names.in_use).await;
         }
     }
     // One lock, or all of a small table.
     let name = only.map(LockName::as_str);
-    let answer = client.connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await;
-    states(&answer.map_err(failed)?).map_err(failed)
+    states(&client.connection.call(Statement::Inspect, &[&client.namespace.as_str(), &name]).await?)
 }
 
-pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Error> {
+pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Failure> {
     let with: [Parameter<'_>; 3] = [&client.namespace.as_str(), &name.as_str(), &owner.as_bytes().as_slice()];
-    let found = client.connection.call(Statement::InspectOwner, &with).await.and_then(|rows| states(&rows));
-    Ok(holder_among(found.map_err(|failure| failure.error(Operation::Inspect, Some(name)))?, owner))
+    let rows = client.connection.call(Statement::InspectOwner, &with).await?;
+    Ok(holder_among(states(&rows)?, owner))
 }
 
 pub(crate) async fn list(client: &Client, request: &PageRequest) -> Result<Page, Failure> {
@@ -84,20 +82,18 @@ fn states(rows: &[Row]) -> Result<Vec<LockState>, Failure> {
     Ok(states)
 }
 
-pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Error> {
+pub(crate) async fn force(client: &Client, name: &LockName, if_fence: Option<Fence>) -> Result<Forced, Failure> {
     let connection = &client.connection;
     let fence = if_fence.map(|fence| fence.get() as i64); // 63 bits
     // Not repeated: by then a waiter may hold the lock, and would lose it too.
     let with: [Parameter<'_>; 3] = [&client.namespace.as_str(), &name.as_str(), &fence];
-    let answer = connection.call_once(Statement::Force, &with).await;
-    let forced = answer.and_then(|rows| rows.first().and_then(forced).ok_or_else(failure::unexpected_answer));
-    forced.map_err(|failure| failure.error(Operation::Force, Some(name)))
+    let rows = connection.call_once(Statement::Force, &with).await?;
+    rows.first().and_then(forced).ok_or_else(failure::unexpected_answer)
 }
 
 /// Raises the epoch, the lower bound of all fences. Each grant reads it.
-pub(crate) async fn raise_fences(client: &Client, above: Fence) -> Result<(), Error> {
-    let failed = |failure: Failure| failure.error(Operation::Update, None);
-    client.connection.call(Statement::RaiseFences, &[&(above.get() as i64)]).await.map(drop).map_err(failed) // 63 bits
+pub(crate) async fn raise_fences(client: &Client, above: Fence) -> Result<(), Failure> {
+    client.connection.call(Statement::RaiseFences, &[&(above.get() as i64)]).await.map(drop) // 63 bits
 }
 
 pub(crate) async fn resize(client: &Client, name: &LockName, of: u32) -> Result<Option<u32>, Error> {

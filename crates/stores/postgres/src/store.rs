@@ -10,6 +10,7 @@ use fencepost_core::{
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
+    failure::with_context,
     fence::Fence,
     listing::{Page, PageRequest},
     name::{LockName, Namespace},
@@ -151,27 +152,23 @@ impl Store for PostgresStore {
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
-        Box::pin(listing::inspect(&self.client, only))
+        with_context(Operation::Inspect, only, listing::inspect(&self.client, only))
     }
 
     fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
-        Box::pin(listing::find_holder(&self.client, name, owner))
+        with_context(Operation::Inspect, Some(name), listing::find_holder(&self.client, name, owner))
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {
-        Box::pin(async {
-            listing::list(&self.client, request).await.map_err(|failure| failure.error(Operation::Inspect, None))
-        })
+        with_context(Operation::Inspect, None, listing::list(&self.client, request))
     }
 
     fn prune<'a>(&'a self, pruning: &'a Pruning) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async {
-            pruning::prune(&self.client, pruning).await.map_err(|failure| failure.error(Operation::Prune, None))
-        })
+        with_context(Operation::Prune, None, pruning::prune(&self.client, pruning))
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
-        Box::pin(listing::force(&self.client, name, if_fence))
+        with_context(Operation::Force, Some(name), listing::force(&self.client, name, if_fence))
     }
 
     fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
@@ -183,7 +180,7 @@ impl Store for PostgresStore {
     }
 
     fn raise_fences<'a>(&'a self, above: Fence) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(listing::raise_fences(&self.client, above))
+        with_context(Operation::Update, None, listing::raise_fences(&self.client, above))
     }
 
     fn cells(&self) -> Option<&dyn Cells> {
@@ -191,9 +188,7 @@ impl Store for PostgresStore {
     }
 
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async {
-            self.client.connection.expect_primary().await.map_err(|failure| failure.error(Operation::Inspect, None))
-        })
+        with_context(Operation::Inspect, None, self.client.connection.expect_primary())
     }
 
     fn known_risks(&self) -> &[Finding] {
@@ -201,7 +196,7 @@ impl Store for PostgresStore {
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Box::pin(async {
+        with_context(Operation::Open, None, async {
             let mut findings = diagnosis::diagnose(&self.client).await?;
             findings.push(cleanup::leftovers(&self.client, &self.cleanup).await);
             Ok(findings)
@@ -222,7 +217,7 @@ impl Store for PostgresStore {
 
 impl Cells for PostgresStore {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(cells::read(&self.client, key))
+        with_context(Operation::Update, Some(key), cells::read(&self.client, key))
     }
 
     fn read_to_change<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
@@ -231,11 +226,11 @@ impl Cells for PostgresStore {
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
         self.cleanup.note_change(&change.key);
-        Box::pin(cells::change(&self.client, change))
+        with_context(Operation::Update, Some(&change.key), cells::change(&self.client, change))
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(cells::changed(&self.client, key, seen))
+        with_context(Operation::Update, Some(key), cells::changed(&self.client, key, seen))
     }
 }
 

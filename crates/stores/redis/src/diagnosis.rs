@@ -7,10 +7,7 @@ pub(crate) mod server;
 
 use std::sync::Arc;
 
-use fencepost_core::{
-    diagnosis::{Finding, Severity},
-    error::{Error, Operation},
-};
+use fencepost_core::diagnosis::{Finding, Severity};
 
 use self::server::{ServerReport, unreachable};
 use crate::{
@@ -23,8 +20,7 @@ use crate::{
 };
 
 /// The findings about one server, the master behind sentinels, or a cluster.
-pub(crate) async fn diagnose(client: &Arc<Client>) -> Result<Vec<Finding>, Error> {
-    let failed = |failure: Failure| failure.error(Operation::Open, None);
+pub(crate) async fn diagnose(client: &Arc<Client>) -> Result<Vec<Finding>, Failure> {
     let (mut findings, replaced) = match &client.servers {
         Servers::One { sentinels: None, .. } => (Vec::new(), false),
         Servers::One { sentinels: Some(sentinels), .. } => {
@@ -33,7 +29,7 @@ pub(crate) async fn diagnose(client: &Arc<Client>) -> Result<Vec<Finding>, Error
         Servers::Cluster { cluster, .. } => (vec![coverage(cluster)], true),
     };
 
-    let masters = client.servers.masters().await.map_err(failed)?;
+    let masters = client.servers.masters().await?;
     for master in &masters {
         let of_master = match ServerReport::ask(master, &*client.clock).await {
             Ok(report) => {
@@ -43,7 +39,7 @@ pub(crate) async fn diagnose(client: &Arc<Client>) -> Result<Vec<Finding>, Error
                 report.findings(master, &client.keys, replaced).await.into_iter().chain(fences).collect()
             }
             Err(failure) if masters.len() > 1 => vec![unreachable(&failure)],
-            Err(failure) => return Err(failed(failure)),
+            Err(failure) => return Err(failure),
         };
 
         match client.servers {

@@ -9,6 +9,7 @@ use fencepost_core::{
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
+    failure::with_context,
     fence::Fence,
     listing::{Page, PageRequest},
     name::LockName,
@@ -104,10 +105,6 @@ fn failed(failure: Failure) -> Error {
     failure.error(Operation::Open, None)
 }
 
-fn update_failed(failure: &Failure, key: &LockName) -> Error {
-    failure.error(Operation::Update, Some(key))
-}
-
 impl Store for RedisStore {
     fn capabilities(&self) -> &Capabilities {
         &self.capabilities
@@ -133,23 +130,15 @@ impl Store for RedisStore {
     }
 
     fn find_holder<'a>(&'a self, name: &'a LockName, owner: &'a Owner) -> BoxFuture<'a, Result<Option<Holder>, Error>> {
-        Box::pin(async move {
-            let holder = listing::find_holder(&self.client, name, owner).await;
-            holder.map_err(|failure| failure.error(Operation::Inspect, Some(name)))
-        })
+        with_context(Operation::Inspect, Some(name), listing::find_holder(&self.client, name, owner))
     }
 
     fn inspect<'a>(&'a self, only: Option<&'a LockName>) -> BoxFuture<'a, Result<Vec<LockState>, Error>> {
-        Box::pin(async move {
-            let states = listing::inspect(&self.client, only).await;
-            states.map_err(|failure| failure.error(Operation::Inspect, only))
-        })
+        with_context(Operation::Inspect, only, listing::inspect(&self.client, only))
     }
 
     fn list<'a>(&'a self, request: &'a PageRequest) -> BoxFuture<'a, Result<Page, Error>> {
-        Box::pin(async {
-            listing::list(&self.client, request).await.map_err(|failure| failure.error(Operation::Inspect, None))
-        })
+        with_context(Operation::Inspect, None, listing::list(&self.client, request))
     }
 
     /// Every key of an unused name expires. Until then, its last fence guards against a clock that is set back (F4).
@@ -158,10 +147,7 @@ impl Store for RedisStore {
     }
 
     fn force<'a>(&'a self, name: &'a LockName, if_fence: Option<Fence>) -> BoxFuture<'a, Result<Forced, Error>> {
-        Box::pin(async move {
-            let forced = listing::force(&self.client, name, if_fence).await;
-            forced.map_err(|failure| failure.error(Operation::Force, Some(name)))
-        })
+        with_context(Operation::Force, Some(name), listing::force(&self.client, name, if_fence))
     }
 
     fn downgrade<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Renewal, Error>> {
@@ -169,7 +155,7 @@ impl Store for RedisStore {
     }
 
     fn resize<'a>(&'a self, name: &'a LockName, of: u32) -> BoxFuture<'a, Result<Option<u32>, Error>> {
-        Box::pin(permits::resize(&self.client, name, of))
+        with_context(Operation::Resize, Some(name), permits::resize(&self.client, name, of))
     }
 
     fn cells(&self) -> Option<&dyn Cells> {
@@ -177,13 +163,11 @@ impl Store for RedisStore {
     }
 
     fn expect_primary(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async {
-            listing::expect_master(&self.client).await.map_err(|failure| failure.error(Operation::Inspect, None))
-        })
+        with_context(Operation::Inspect, None, listing::expect_master(&self.client))
     }
 
     fn diagnose(&self) -> BoxFuture<'_, Result<Vec<Finding>, Error>> {
-        Box::pin(diagnosis::diagnose(&self.client))
+        with_context(Operation::Open, None, diagnosis::diagnose(&self.client))
     }
 
     fn known_risks(&self) -> &[Finding] {
@@ -201,19 +185,15 @@ impl Store for RedisStore {
 
 impl Cells for RedisStore {
     fn read<'a>(&'a self, key: &'a LockName) -> BoxFuture<'a, Result<Option<Cell>, Error>> {
-        Box::pin(async move { cells::read(&self.client, key).await.map_err(|failure| update_failed(&failure, key)) })
+        with_context(Operation::Update, Some(key), cells::read(&self.client, key))
     }
 
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>> {
-        Box::pin(async move {
-            cells::change(&self.client, change).await.map_err(|failure| update_failed(&failure, &change.key))
-        })
+        with_context(Operation::Update, Some(&change.key), cells::change(&self.client, change))
     }
 
     fn changed<'a>(&'a self, key: &'a LockName, seen: Option<Version>) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            cells::until_changed(&self.client, key, seen).await.map_err(|failure| update_failed(&failure, key))
-        })
+        with_context(Operation::Update, Some(key), cells::until_changed(&self.client, key, seen))
     }
 }
 

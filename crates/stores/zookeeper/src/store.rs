@@ -15,6 +15,7 @@ use fencepost_core::{
     clock::Clock,
     diagnosis::Finding,
     error::{Error, Operation},
+    failure::with_context,
     fence::Fence,
     limits::Ttl,
     listing::{Page, PageRequest},
@@ -23,14 +24,12 @@ use fencepost_core::{
     store::{BoxFuture, Guard, LossReporter, Store},
     task,
 };
-use futures_util::TryFutureExt;
 
 use crate::{
     claiming,
     client::{Client, on_another_connection},
     config::{Recipe, ZooKeeperConfig},
     diagnosis,
-    failure::Failure,
     guard::ZooKeeperGuard,
     listing, permits, release, renewal, upkeep,
 };
@@ -139,16 +138,6 @@ impl Store for ZooKeeperStore {
     fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(self.client.close())
     }
-}
-
-/// Boxes the future of an operation, and turns its failure into an error that names the operation and the lock.
-fn with_context<'a, T>(
-    operation: Operation,
-    name: Option<&'a LockName>,
-    work: impl Future<Output = Result<T, Failure>> + Send + 'a,
-) -> BoxFuture<'a, Result<T, Error>> {
-    // An `async` block would store the future twice.
-    Box::pin(work.map_err(move |failure| failure.error(operation, name)))
 }
 
 impl Cells for ZooKeeperStore {

@@ -30,8 +30,7 @@ pub(super) async fn check<'a>(host: &Host<'_>, entries: impl Iterator<Item = &'a
             .send_modify(|refused| _ = if is_refused { refused.insert(name.clone()) } else { refused.remove(name) });
         Ok(())
     };
-    let results: Vec<_> =
-        stream::iter(entries).map(|entry| check_one(entry)).buffer_unordered(READS_AT_ONCE).collect().await;
+    let results: Vec<_> = stream::iter(entries).map(check_one).buffer_unordered(READS_AT_ONCE).collect().await;
     results.into_iter().collect()
 }
 

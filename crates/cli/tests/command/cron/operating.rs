@@ -5,10 +5,9 @@ use std::{
     io::{BufRead, BufReader, Read, Write},
     net::{TcpListener, TcpStream},
     os::unix::{fs::symlink, net::UnixDatagram},
-    path::Path,
 };
 
-use fencepost_servers::RedisServer;
+use fencepost_servers::{RedisServer, manual};
 use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::NamedTempFile;
@@ -188,7 +187,7 @@ fn a_host_is_not_ready_while_it_refuses_a_job_from_its_start() {
     reload(often, "200");
     reload(&format!("{nightly}{often}"), "503");
     // Naming the zone that the host has implied is a cure too.
-    reload(&format!("CRON_TZ=Asia/Tokyo\n{nightly}{often}"), "200");
+    reload(&nightly.replace("nightly", "nightly --time-zone Asia/Tokyo"), "200");
     eventually(|| world.finish(&["jobs", "nightly"]).stdout.contains("in Asia/Tokyo"));
 }
 
@@ -345,10 +344,7 @@ fn two_recipes_ping_again_after_a_failure_and_a_typo_on_a_store_with_a_password(
     fs::write(&password, "secret\n").unwrap();
     world.store = format!("redis://{}?password_file={}", server.address(), password.display());
     let monitor = TcpListener::bind("127.0.0.1:0").unwrap();
-    let page = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/operations/job-alerts.md"));
-    let page = page.unwrap();
-    let mut blocks = page.split("```").filter_map(|block| block.strip_prefix("crontab\n"));
-    let recipe = blocks.find(|block| block.contains("https://monitor.example")).unwrap();
+    let recipe = manual::example("operations/job-alerts.md", "https://monitor.example");
     let recipe = recipe.replace("https://monitor.example", &format!("http://{}", monitor.local_addr().unwrap()));
     let recipe = recipe.replace("*/5", "* *").replace("/etc/fencepost/crontab", "--seconds crontab");
     let crontab = recipe.replace("--name monitor", "--name second") + &recipe;

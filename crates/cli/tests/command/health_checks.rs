@@ -2,11 +2,11 @@
 
 use std::fs;
 
+use fencepost_servers::manual;
 use rustix::process::{Pid, Signal};
 
 use crate::world::{LONG, Running, World, ends_within, eventually, is_alive};
 
-const GUIDE: &str = include_str!("../../../../docs/guides/leader-election.md");
 const LEAD: &str = "echo $$; exec sleep 1000";
 
 /// Starts a daemon, and adds a line with its pid to the file `checks`.
@@ -123,7 +123,7 @@ fn a_reload_before_the_first_pass_has_the_long_allowance_too() {
 #[ignore = "timed"]
 fn the_heartbeat_check_of_the_guide_ignores_an_earlier_term_and_notices_a_hang() {
     let world = World::new();
-    let recipe = GUIDE.split("```").find(|block| block.contains("heartbeat -mmin")).unwrap();
+    let recipe = manual::example("guides/leader-election.md", "heartbeat -mmin");
     let recipe = recipe.replace("/var/lib/importer/", "").replace("./importer", "sh importer");
     let [_, check, _, script, _] = recipe.split('\'').collect::<Vec<_>>()[..] else { panic!("{recipe}") };
     let importer = "after() { until test $(wc -l <checks) -ge $1; do sleep 0.1; done; }

@@ -2,6 +2,8 @@
 
 use std::{fs, path::Path};
 
+use fencepost_servers::manual;
+
 use crate::{
     schedules::daily,
     world::{Running, World, finish},
@@ -97,8 +99,8 @@ fn the_manifest_of_the_service_works_with_the_secrets_of_its_guide() {
 
 pub(crate) fn scrape_the_service_of_the_manifest(pod: &World, start: impl Fn(Vec<&str>) -> Running) {
     let secrets = pod.directory.path().to_str().unwrap();
-    let guide = include_str!("../../../../docs/operations/deployment.md");
-    let script = guide.split("```sh\n").find_map(|block| Some(block.split_once("\nkubectl create secret")?.0)).unwrap();
+    let example = manual::example("operations/deployment.md", "kubectl create secret");
+    let (script, _) = example.split_once("\nkubectl create secret").unwrap();
     pod.shell(&format!("set -e; cd {secrets}\n{script}")).with_code(0);
 
     let manifest = include_str!("../../../../packaging/kubernetes/serve.yaml")

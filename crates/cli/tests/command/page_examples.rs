@@ -19,7 +19,7 @@
 //! A block without such words must be in [`NOT_RUN`], or be an example that `fencepost advise` prints: the tests named
 //! `advice` run those.
 
-mod page;
+mod output;
 mod recipes;
 mod servers;
 
@@ -32,10 +32,11 @@ use std::{
 };
 
 use fencepost::patterns::choosing::TREE;
+use fencepost_servers::manual::{self, Block, blocks};
 use rustix::process::{Signal, kill_process_group};
 
 use crate::world::{Finished, LONG, Running, World, finish};
-use page::{Block, blocks, with_placeholders};
+use output::with_placeholders;
 use servers::Servers;
 
 const PYTHON_PACKAGE: &str = "needs the Python package; python/tests runs its examples";
@@ -230,14 +231,15 @@ fn the_timer_and_its_unit_are_valid_and_run_the_command_of_the_guide() {
         unit
     });
     let command = service.lines().find(|line| line.starts_with("ExecStart=")).unwrap();
-    assert!(fs::read_to_string(root().join("docs/guides/scheduled-jobs.md")).unwrap().contains(command));
+    assert!(manual::example("guides/scheduled-jobs.md", "ExecStart=").contains(command));
 }
 
 #[test]
 fn the_korean_readme_has_the_same_code_links_and_figures() {
     let facts = |page: &str| {
         let text = fs::read_to_string(root().join(page)).unwrap();
-        let blocks = text.split("```").skip(1).step_by(2).flat_map(str::lines);
+        let blocks = blocks(&text);
+        let blocks = blocks.iter().flat_map(|block| block.info.lines().chain(block.text.lines()));
         let blocks = blocks.filter_map(|line| line.split("# ").next()?.split("// ").next());
         let code = text.split('`').skip(1).step_by(2).filter(|code| code.is_ascii() && !code.contains('\n'));
         let links = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
@@ -277,12 +279,13 @@ fn root() -> &'static Path {
 
 /// Runs or checks a block as its marks say. Returns its output, if it ran.
 fn try_example(
-    block: &Block<'_>,
+    block: &Block,
     before: Option<String>,
     home: &Path,
     servers: &mut Servers,
 ) -> Result<Option<String>, String> {
-    let (how, marks) = match block.info[..] {
+    let info: Vec<_> = block.info.split(' ').collect();
+    let (how, marks) = match info[..] {
         [language, ..] if language.starts_with("rust") => return Ok(None), // cargo runs these with the documentation
         [_, "file", name] => {
             return fs::write(home.join(name), &block.text).map(|()| None).map_err(|why| why.to_string());
@@ -304,7 +307,7 @@ fn try_example(
         check_unit(file, &block.text, home)?;
     }
 
-    let script = script(block.info[0], &block.text, store.unwrap_or_default());
+    let script = script(info[0], &block.text, store.unwrap_or_default());
     run(&with_addresses(&script, store, home, servers), how == "start", code, home).map(Some)
 }
 

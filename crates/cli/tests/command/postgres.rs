@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use fencepost_servers::PostgresServer;
+use fencepost_servers::{PostgresServer, manual};
 
 use crate::world::{World, finish};
 
@@ -44,8 +44,7 @@ fn a_second_set_of_locks_in_the_schema_public_is_refused() {
     prisma.finish(&["ls"]).with_code(0);
     plain.finish(&run).with_code(0);
 
-    let page = include_str!("../../../../docs/stores/postgres.md");
-    server.sql("postgres", page.lines().find(|line| line.starts_with("DROP FUNCTION public.")).unwrap());
+    server.sql("postgres", &manual::example("stores/postgres.md", "DROP FUNCTION public."));
     assert_eq!(plain.finish(&run).with_code(0).stderr, "");
 }
 
@@ -107,8 +106,7 @@ fn a_fenced_table_refuses_the_fence_of_an_earlier_run() {
 fn the_permissions_that_the_manual_names_are_enough() {
     let server = PostgresServer::start();
     assert_eq!(World::on(server.url("postgres")).finish(&["migrate"]).code, 0);
-    let page = include_str!("../../../../docs/stores/postgres.md");
-    let permissions: String = page.lines().filter(|line| line.starts_with("GRANT ")).collect();
+    let permissions = manual::example("stores/postgres.md", "GRANT USAGE");
     server.sql("postgres", &format!("CREATE ROLE app LOGIN; {permissions}"));
     let app = World::on(format!("postgres://app@{}/postgres", server.address()));
 

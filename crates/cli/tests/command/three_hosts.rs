@@ -8,12 +8,11 @@ use std::{
     process::Command,
 };
 
-use fencepost_servers::{KilledOnDrop, end_with_us, eventually, free_address, installed};
+use fencepost_servers::{KilledOnDrop, end_with_us, eventually, free_address, installed, manual};
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::world::{LONG, Running, World, is_alive};
 
-const GUIDE: &str = include_str!("../../../../docs/guides/leader-election.md");
 const SERVICE: &str = include_str!("three_hosts/service.py");
 
 #[test]
@@ -203,8 +202,8 @@ impl Drop for Fleet<'_> {
 
 /// The guide's backend with the addresses of these hosts, and with more frequent checks.
 fn haproxy_config(address: SocketAddr, hosts: &[Host; 3]) -> String {
-    let backend = &GUIDE[GUIDE.find("backend importer").unwrap()..];
-    let mut backend = backend.split("```").next().unwrap().replace("inter 1s", "inter 200ms");
+    let mut backend =
+        manual::example("guides/leader-election.md", "backend importer").replace("inter 1s", "inter 200ms");
     for (Host { service, probes }, in_guide) in hosts.iter().zip(["10.0.0.5:8080", "10.0.0.6:8080", "10.0.0.7:8080"]) {
         assert!(backend.contains(in_guide), "{backend}");
         backend = backend.replace(in_guide, &format!("{service} port {}", probes.port()));

@@ -8,6 +8,7 @@ use std::{
 };
 
 use fencepost::Locks;
+use fencepost_servers::manual;
 use serde_json::Value;
 
 fn output_of(example: &str, arguments: &[&str]) -> String {
@@ -23,12 +24,10 @@ fn the_page_on_web_services_quotes_the_ticket_shop() {
     let files = fs::read_dir(root.join("examples/tickets/src")).unwrap();
     let source: String = files.map(|file| unindented(&fs::read_to_string(file.unwrap().path()).unwrap())).collect();
 
-    let page = fs::read_to_string(root.join("docs/languages/rust-web-service.md")).unwrap();
-    let blocks: Vec<_> = page.split("```").skip(1).step_by(2).collect();
+    let blocks = manual::blocks(&manual::page("languages/rust-web-service.md"));
     assert!(!blocks.is_empty());
-    for block in blocks {
-        let (_language, code) = block.split_once('\n').unwrap();
-        assert!(source.contains(&unindented(code)), "examples/tickets does not have this code:\n{code}");
+    for code in blocks.into_iter().map(|block| block.text) {
+        assert!(source.contains(&unindented(&code)), "examples/tickets does not have this code:\n{code}");
     }
 }
 

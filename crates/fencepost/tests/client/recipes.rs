@@ -1,7 +1,7 @@
 //! The recipes of the Rust page that move money, under ordinary trouble. Their text is in `recipes`.
 
 use fencepost::{stores::postgres::fenced::FencedTable, url::StoreUrl};
-use fencepost_servers::PostgresServer;
+use fencepost_servers::{PostgresServer, manual};
 use futures_util::future::try_join_all;
 use sqlx::{Executor, PgPool, postgres::PgPoolOptions};
 
@@ -9,13 +9,12 @@ const BALANCES: &str = "SELECT string_agg(balance::text, ' ' ORDER BY id) FROM a
 
 #[test]
 fn the_page_prints_each_recipe() {
-    let page = include_str!("../../../../docs/languages/rust.md");
     for recipe in [
         include_str!("recipes/blocking_payment.rs"),
         include_str!("recipes/fenced_transfer.rs"),
         include_str!("recipes/locked_transfer.rs"),
     ] {
-        assert!(page.contains(&format!("no_run\n{recipe}```")), "the page differs from:\n{recipe}");
+        assert_eq!(manual::example("languages/rust.md", recipe), recipe);
     }
 }
 

@@ -18,6 +18,7 @@ mod gateway;
 mod kubernetes;
 mod lan;
 mod log;
+pub mod manual;
 mod mysql;
 mod mysql_replication;
 mod namespaces;

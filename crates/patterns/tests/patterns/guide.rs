@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use fencepost_servers::{RedisServer, Reply};
+use fencepost_servers::{RedisServer, Reply, manual};
 
 use crate::{
     database::{Database, client},
@@ -16,12 +16,12 @@ const BALANCES: &str = "SELECT string_agg(balance::text, ' ' ORDER BY name) FROM
 #[test]
 fn the_manual_prints_each_snippet() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let read = |page| fs::read_to_string(root.join("../../docs").join(page)).unwrap();
-    let pages = [read("guides/patterns-without-a-lock.md"), read("reference/advice.md"), read("languages/rust.md")];
+    let pages = ["guides/patterns-without-a-lock.md", "reference/advice.md", "languages/rust.md"];
+    let blocks: Vec<_> = pages.into_iter().flat_map(|page| manual::blocks(&manual::page(page))).collect();
     for file in fs::read_dir(root.join("snippets")).unwrap() {
         let path = file.unwrap().path();
-        let block = format!("```rust,no_run\n{}```", fs::read_to_string(&path).unwrap());
-        assert!(pages.iter().any(|page| page.contains(&block)), "the manual differs from {}", path.display());
+        let snippet = fs::read_to_string(&path).unwrap();
+        assert!(blocks.iter().any(|block| block.text == snippet), "the manual differs from {}", path.display());
     }
 }
 

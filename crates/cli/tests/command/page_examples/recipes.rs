@@ -7,18 +7,13 @@ mod scripts;
 
 use std::{fs, os::unix::fs::PermissionsExt, path::Path, process::Command};
 
-use super::{page::blocks, root};
+use fencepost_servers::manual::example;
+
 use crate::world::{World, finish};
 
-/// The first code block that contains `text`, on this page below `docs`.
-fn block_with(page: &str, text: &str) -> String {
-    let page = fs::read_to_string(root().join("docs").join(page)).unwrap();
-    blocks(&page).into_iter().map(|block| block.text).find(|block| block.contains(text)).unwrap()
-}
-
-/// The first line of code on the page that contains `text`.
+/// The line of code on the page that contains `text`.
 fn line_with(page: &str, text: &str) -> String {
-    block_with(page, text).lines().find(|line| line.contains(text)).unwrap().to_owned()
+    example(page, text).lines().find(|line| line.contains(text)).unwrap().to_owned()
 }
 
 /// Creates a program that the recipe expects the reader to have.

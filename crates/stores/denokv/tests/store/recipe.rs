@@ -5,16 +5,13 @@ use std::{
     process::{Command, Output},
 };
 
-use fencepost_servers::DenoKvServer;
-
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/stores/denokv.md");
+use fencepost_servers::{DenoKvServer, manual};
 
 #[test]
 #[ignore = "needs Deno KV, Deno"]
 fn the_recipe_rejects_an_older_fence() {
     let server = DenoKvServer::start();
-    let page = std::fs::read_to_string(PAGE).unwrap();
-    let program = page.split("```js file settle.js\n").nth(1).and_then(|rest| rest.split("```").next()).unwrap();
+    let program = manual::example("stores/denokv.md", "Deno.openKv");
     let folder = tempfile::tempdir().unwrap();
     let program = program.replace("127.0.0.1:4512", &server.address().to_string());
     std::fs::write(folder.path().join("settle.js"), program).unwrap();

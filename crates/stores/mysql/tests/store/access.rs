@@ -6,7 +6,7 @@ use fencepost_core::{
     cells::{Change, Changed, Expected},
     error::ErrorKind,
 };
-use fencepost_servers::{Certificates, MysqlServer};
+use fencepost_servers::{Certificates, MysqlServer, manual};
 
 use super::{SOON, TTL, answers_again, claim, client, granted, name, open, queue, release, within};
 
@@ -42,9 +42,8 @@ async fn the_documented_permissions_are_enough() {
     let server = MysqlServer::start();
     let created = client(&server).await;
     granted(&created, &claim("x", TTL)).await;
-    let page = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/stores/mysql.md")).unwrap();
-    let grants = page.lines().filter(|line| line.starts_with("GRANT ")).map(|line| line.replace(" shop.", " test."));
-    server.sql(&format!("CREATE USER app; {}", grants.collect::<String>()));
+    let grants = manual::example("stores/mysql.md", "GRANT ").replace(" shop.", " test.");
+    server.sql(&format!("CREATE USER app; {grants}"));
     let app = open(&server.url().replace("root@", "app@")).await.unwrap();
     let holder = claim("y", TTL);
     let waiter = claim("y", TTL);

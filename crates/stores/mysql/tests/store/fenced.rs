@@ -1,17 +1,13 @@
 //! Tables that cannot be strict, and the names of tables.
 
 use fencepost_mysql::fenced::FencedTable;
-use fencepost_servers::MysqlServer;
+use fencepost_servers::{MysqlServer, manual};
 
 #[test]
 #[ignore = "needs MariaDB"]
 fn the_documented_condition_rejects_an_older_fence() {
-    let page =
-        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/guides/fence-a-resource.md"))
-            .unwrap();
-    let (_, section) = page.split_once("### Tables without triggers").unwrap();
-    let update =
-        section.lines().find(|code| code.starts_with("UPDATE invoices SET state")).unwrap().trim_end_matches(';');
+    let example = manual::example("guides/fence-a-resource.md", "UPDATE invoices SET state");
+    let update = example.lines().last().unwrap().trim_end_matches(';');
     let server = MysqlServer::start();
     server.sql("CREATE TABLE invoices (id INT PRIMARY KEY, state TEXT, fence BIGINT NOT NULL DEFAULT 0)");
     let seen = 1_u64 << 62; // a double cannot tell it from its neighbours

@@ -6,7 +6,7 @@ use fencepost_core::{
     claim::{Claimed, Forced, Patience, Release, Renewal},
     store::Store,
 };
-use fencepost_servers::{ClusterSet, RedisServer, SentinelSet};
+use fencepost_servers::{ClusterSet, RedisServer, SentinelSet, manual};
 
 use super::{SOON, TTL, claim, cluster, eventually, eventually_async, name, redlock, sentinel, within};
 
@@ -14,9 +14,7 @@ pub(super) const PAGE: &str = include_str!("../../../../../docs/stores/redis.md"
 
 /// The words of the only ACL line on the page that contains `with`.
 fn documented(with: &str) -> Vec<String> {
-    let lines = PAGE.split("```").filter(|block| block.contains("ACL SETUSER") && block.contains(with));
-    let [line] = lines.collect::<Vec<_>>()[..] else { panic!("one line with {with}") };
-    let line = line.trim_start_matches("text").replace("NAMESPACE", "fencepost").replace("PASSWORD", "s3cret");
+    let line = manual::example("stores/redis.md", with).replace("NAMESPACE", "fencepost").replace("PASSWORD", "s3cret");
     line.split_whitespace().map(str::to_owned).collect()
 }
 

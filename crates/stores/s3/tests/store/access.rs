@@ -3,7 +3,7 @@
 use std::fs;
 
 use fencepost_core::{claim::Patience, diagnosis::Severity, error::ErrorKind};
-use fencepost_servers::{Certificates, Nginx, ObjectServer, StoreServer};
+use fencepost_servers::{Certificates, Nginx, ObjectServer, StoreServer, manual};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
 use crate::{
@@ -13,9 +13,7 @@ use crate::{
 };
 
 pub(crate) fn documented_policy() -> String {
-    let page = fs::read_to_string("../../../docs/stores/s3.md").unwrap();
-    let policy = page.split("```json").nth(1).unwrap().split("```").next().unwrap();
-    policy.replace("BUCKET", "bucket").replace("PREFIX", "app")
+    manual::example("stores/s3.md", "arn:aws:s3").replace("BUCKET", "bucket").replace("PREFIX", "app")
 }
 
 /// Key id, secret key and session token from MinIO's own token service.

@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use rustix::process::Signal;
 use serde_json::Value;
 
-use super::{block_with, install, line_with, shell};
+use super::{example, install, line_with, shell};
 use crate::{
     page_examples::PYTHON,
     world::{Finished, Running, World, eventually, finish, is_alive},
@@ -97,7 +97,7 @@ fn a_cancelled_step_has_ended_before_the_workflow_releases_the_lock() {
 #[ignore = "needs Redis"]
 fn a_cancelled_job_on_another_machine_has_ended_before_the_last_job_releases_the_lock() {
     let (_server, world) = World::on_redis(&[]);
-    let recipe = block_with(PAGE, "# In each later job").replace("redis://10.0.0.5", &world.store);
+    let recipe = example(PAGE, "# In each later job").replace("redis://10.0.0.5", &world.store);
     let [in_all_jobs, first, later, last] = Vec::from_iter(recipe.split("\n\n")).try_into().unwrap();
     let job = |script: &str| start_step(&world, &format!("{in_all_jobs}\n{script}"));
     let rival = || world.finish(&["run", "--wait", "0s", "deploy/prod", "--", "true"]);
@@ -156,7 +156,7 @@ fn workflow(world: &World) -> [String; 4] {
     install(world, "migrate.sh", "echo ran");
     install(world, "deploy.sh", "echo ran");
     let to_json = "import json, sys, yaml; json.dump(yaml.safe_load(sys.stdin), sys.stdout)";
-    let script = format!("{PYTHON}\npython_with yaml -c '{to_json}' <<'END'\n{}END", block_with(PAGE, "$GITHUB_ENV"));
+    let script = format!("{PYTHON}\npython_with yaml -c '{to_json}' <<'END'\n{}END", example(PAGE, "$GITHUB_ENV"));
     let parsed = finish(&mut world.program("bash", &["-c", &script])).with_code(0);
     let job: Value = serde_json::from_str(&parsed.stdout).unwrap();
     let steps = job["steps"].as_array().unwrap().iter().map(|step| step["run"].as_str().unwrap().to_owned());
@@ -178,7 +178,7 @@ fn with_step_variables(world: &World, script: &str) -> Command {
 }
 
 fn start_apply(world: &World) -> Running {
-    start_step(world, &block_with(PAGE, "terraform apply"))
+    start_step(world, &example(PAGE, "terraform apply"))
 }
 
 /// Starts the recipe's apply, and returns when it has created one resource and works on the other.

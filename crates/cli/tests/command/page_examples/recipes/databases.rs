@@ -5,7 +5,7 @@ use std::{fs, process::Command};
 use fencepost_servers::PostgresServer;
 use rustix::process::Signal;
 
-use super::{block_with, install, shell};
+use super::{example, install, shell};
 use crate::world::{Finished, Running, World, finish};
 
 #[test]
@@ -14,7 +14,8 @@ fn a_backup_that_fails_or_is_stopped_leaves_the_earlier_one_alone() {
     let (server, world) = (shop(), World::new());
     let backups = world.directory.path().join("backups");
     fs::create_dir(&backups).unwrap();
-    let crontab = block_with("guides/scheduled-jobs.md", "pg_dump").replace("/mnt/backups", backups.to_str().unwrap());
+    let crontab =
+        example("guides/scheduled-jobs.md", "pg_dump shop").replace("/mnt/backups", backups.to_str().unwrap());
     fs::write(world.directory.path().join("crontab"), crontab).unwrap();
     let backup = || client(&world, &server, "exec fencepost cron crontab --no-prefix --run backup");
     let files = || Vec::from_iter(fs::read_dir(&backups).unwrap().map(|file| fs::read(file.unwrap().path()).unwrap()));
@@ -38,7 +39,7 @@ fn a_backup_that_fails_or_is_stopped_leaves_the_earlier_one_alone() {
 fn the_script_for_a_strict_table_succeeds_only_if_the_order_is_settled() {
     let (server, world) = (shop(), World::new());
     let home = world.directory.path();
-    fs::write(home.join("settle.sh"), block_with("guides/fence-a-resource.md", "sql fencepost_advance")).unwrap();
+    fs::write(home.join("settle.sh"), example("guides/fence-a-resource.md", "sql fencepost_advance")).unwrap();
     world.finish(&["--store", &server.url("shop"), "fence-table", "--strict", "orders"]).with_code(0);
     let settle = |fence: &str| -> Finished {
         finish(client(&world, &server, "sh settle.sh").env("DATABASE", "shop").env("FENCEPOST_FENCE", fence))
@@ -62,7 +63,7 @@ fn the_script_for_a_strict_table_succeeds_only_if_the_order_is_settled() {
 #[ignore = "needs PostgreSQL"]
 fn the_script_for_other_drivers_commits_no_refund_that_rests_on_a_stale_read() {
     let (server, world) = (shop(), World::new());
-    let script = block_with("guides/fence-a-resource.md", "fencepost_advance_rows");
+    let script = example("guides/fence-a-resource.md", "fencepost_advance_rows");
     fs::write(world.directory.path().join("refund.sql"), script).unwrap();
     // An insert waits after its read, for as long as the gate is closed.
     server.sql(

@@ -4,7 +4,7 @@ use std::{fs, os::unix::process::CommandExt, time::Duration};
 
 use rustix::process::{Signal, kill_process, kill_process_group};
 
-use super::{block_with, install, shell};
+use super::{example, install, shell};
 use crate::{
     scripts::renewer_of,
     world::{Running, World, ends_within, finish},
@@ -56,7 +56,7 @@ fn a_script_that_has_lost_its_lock_publishes_nothing() {
 fn each_customer_gets_one_invoice_despite_a_failure_a_crash_and_a_repeat() {
     let world = World::new();
     let file = |name: &str| world.directory.path().join(name);
-    fs::write(file("invoice.sh"), block_with("reference/command.md", "fencepost once")).unwrap();
+    fs::write(file("invoice.sh"), example("reference/command.md", "fencepost once")).unwrap();
     let invoice = |customer: &str| Running::of(&mut shell(&world, &format!("exec sh invoice.sh {customer} 2026-11")));
     // The provider sends one invoice for each idempotency key, and one for each call without a key.
     let send = r#"echo "$1" >>calls; echo "$1" >"sent-$(echo "${4:-$$}" | tr / -)"; echo "receipt for $1""#;
@@ -82,7 +82,7 @@ fn each_customer_gets_one_invoice_despite_a_failure_a_crash_and_a_repeat() {
 fn start_backup(world: &World, interpreter: &str, step: &str) -> Running {
     install(world, "backup.sh", step);
     install(world, "publish.sh", "echo published");
-    fs::write(world.directory.path().join("script"), block_with("reference/command.md", "--for-pid $$")).unwrap();
+    fs::write(world.directory.path().join("script"), example("reference/command.md", "--for-pid $$")).unwrap();
     let mut script = Running::of(shell(world, &format!("exec {interpreter} script")).process_group(0));
     assert_eq!(script.line(), "started");
     script

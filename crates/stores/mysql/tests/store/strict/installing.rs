@@ -4,7 +4,7 @@ use std::process::Command;
 
 use fencepost_core::url::StoreUrl;
 use fencepost_mysql::fenced::{FencedTable, NO_FENCE, STALE_FENCE, StrictTable};
-use fencepost_servers::MysqlServer;
+use fencepost_servers::{MysqlServer, manual};
 use mysql_async::{Conn, prelude::Queryable};
 
 use super::{ACCEPTED, connect, outcome, play, stories, under};
@@ -241,12 +241,11 @@ async fn a_lost_account_is_never_a_success(server: &MysqlServer) {
 
 /// Runs the manual's recipe as this user. This crate has no CLI, so a function prints the SQL in its place.
 fn hand_over(server: &MysqlServer, user: &str, table: &StrictTable) {
-    let page = include_str!("../../../../../../docs/reference/strict-tables.md");
-    let recipe = page.split("```").find(|block| block.contains("DROP PROCEDURE")).unwrap().trim_start_matches("sh");
+    let recipe = manual::example("reference/strict-tables.md", "DROP PROCEDURE");
     let login = format!("--no-defaults --skip-ssl -h 127.0.0.1 -P {} -u {user}", server.address().port());
     let recipe = recipe.replace("mysql -h 10.0.0.5 -u admin", &format!("mariadb {login}"));
     let program =
-        format!(r#"cd "$(mktemp -d)"; trap 'rm -r "$PWD"' EXIT; fencepost() {{ printf %s "$SQL"; }}{recipe}"#);
+        format!(r#"cd "$(mktemp -d)"; trap 'rm -r "$PWD"' EXIT; fencepost() {{ printf %s "$SQL"; }}; {recipe}"#);
     let ended =
         Command::new("sh").args(["-ec", &program]).env("SQL", script(table) + "\nDELIMITER ;\n").output().unwrap();
     assert!(ended.status.success(), "{ended:?}");

@@ -35,7 +35,6 @@ fn parts() -> BTreeMap<&'static str, String> {
         ("primitives", stores::primitives()),
         ("tree", choosing::markdown(choosing::TREE)),
         ("subcommands", command::subcommands()),
-        ("flags", command::flags()),
         ("exit codes", command::exit_codes()),
         ("fields", fields::tables()),
         ("main faults", faults::main_faults()),

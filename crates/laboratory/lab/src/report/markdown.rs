@@ -15,8 +15,8 @@ const HEAD: &str = "\
 # Results of the fault laboratory
 
 Use this page to look up how a store behaves under a particular fault, such as a paused holder or a failover. It is
-generated from the laboratory's scenarios, which run on real servers with real processes. To repeat one and see its
-timeline, run `fencepost lab run NAME --out DIR`, and open `DIR/report.html`.
+generated from the laboratory's scenarios, which run on real servers with real processes. To repeat one, and see its
+steps, its timeline and the source that it comes from, run `fencepost lab run NAME --out DIR`, and open `DIR/report.html`.
 
 The tests check these verdicts, and never retry a scenario. Kubernetes, S3 and Azure share their engine with Deno KV, so
 `./test --all` runs only `kleppmann-pause` on them, and `./release stores` runs the rest.
@@ -51,9 +51,9 @@ These run for comparison, in the scenarios where the client's design matters.
 const SCENARIOS: &str = "\
 ## Scenarios
 
-In the steps below, A, B and C are client processes that share one lock and one resource. The resource is a number
-behind a socket, and it rejects any fence that is older than one it has seen. A lease *seems valid* if the client's
-library says that it is still held. In a list of verdicts, \"the others\" are the remaining set-ups that ran the scenario.
+A, B and C are client processes that share one lock and one resource, and A is the first to ask for the lock. The
+resource is a number behind a socket, and it rejects any fence that is older than one it has seen. In a list of verdicts,
+\"the others\" are the remaining set-ups that ran the scenario.
 
 Each client simulates a separate host, except in `killed-beside-others`. Redlock runs with `node_timeout=2s`, and with
 `restart_guard=0` except in `redlock-restart-guard`.
@@ -177,11 +177,6 @@ fn scenarios(text: &mut String, cells: &[Cell]) {
         let Some(cell) = row.values().next() else { continue };
         let about = cell.scenario.about();
         line(text, &format!("### {name}\n\n**{}.** {}\n", about.title, about.why));
-        for (number, step) in (1..).zip(about.steps) {
-            line(text, &format!("{number}. {step}"));
-        }
-
-        line(text, "");
         let outcome = |cell: &Cell| match cell.most_telling().filter(|_| !cell.as_expected()) {
             Some(trial) => {
                 (trial.verdict.to_string(), format!("expected {}, since {}", cell.expectation(), cell.expected.because))
@@ -210,7 +205,7 @@ fn scenarios(text: &mut String, cells: &[Cell]) {
                 _ => line(text, &format!("- not tested on {}: {why}", titles(&on))),
             }
         }
-        line(text, &format!("\nSource: {}.\n", about.source));
+        line(text, "");
     }
 
     while text.ends_with("\n\n") {

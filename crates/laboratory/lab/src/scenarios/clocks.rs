@@ -163,8 +163,8 @@ pub(super) const CLIENT_CLOCK_JUMPS: Script = Script {
     expects: |subject| match subject.client {
         Library if rejects_wrong_clocks(subject) => expect(
             Verdict::Ok,
-            "the server rejects all requests of a clock that is 15 minutes wrong, so A loses its lease in step 2, and \
-             learns of the loss in time",
+            "the server rejects all requests of a clock that is 15 minutes wrong, so A loses its lease at the first \
+             jump, and learns of the loss in time",
         ),
         Library if subject.everywhere() && subject.expires() => {
             expect(Verdict::Ok, "the client counts leases on a clock that nobody can set (rule T2 in ARCHITECTURE.md)")

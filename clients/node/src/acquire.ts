@@ -16,14 +16,22 @@ const MIN_WAIT_MS = 250;
 /** A request that fails after this time was waiting, and a proxy may have cut it for that. */
 const WAITED_MS = 1000;
 
+/** What only some requests for a lease need. */
+export interface Extras {
+  /** How much longer than the wait timeout and `TIMEOUT_MS` the reply may take. */
+  extraTimeMs?: number;
+  /** The locks of a request for several. It never queues, so its wait timeout only limits how long the store may take. */
+  names?: readonly string[];
+  /** Whether the wait timeout is zero only because earlier locks of the same call have used it up. */
+  isOvertime?: boolean;
+}
+
 /** A request for a lease, and what to do with its reply. */
-export interface Acquisition<T> {
+export interface Acquisition<T> extends Extras {
   activities: Activities;
   endpoint: Endpoint;
   operation: "take" | "campaign" | "begin";
   fields: object;
-  /** How much longer than the wait timeout and `TIMEOUT_MS` the reply may take. */
-  extraTimeMs?: number;
   /** Turns the reply into the result, and starts the lease if there is one. */
   accept(reply: Reply): Promise<T>;
   /** Releases a result that the caller no longer awaits. */
@@ -84,7 +92,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, stop: Sto
       const failure: Failure = {
         code: error.code,
         hasWaited: now() - began >= WAITED_MS,
-        hadLongestWait: leftMs >= MAX_WAIT_MS,
+        hadLongestWait: leftMs >= MAX_WAIT_MS && !acquisition.names,
         isLateGrant: isLateGrant(error),
       };
       wasQueued ||= failure.hasWaited && transport.hasConnected;
@@ -93,7 +101,7 @@ async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, stop: Sto
       const retry = decideRetry(failure, {
         hasTimeout,
         hasTimeLeft: remainingMs() > 0,
-        triesOnce: waitMs === 0,
+        triesOnce: waitMs === 0 && !acquisition.isOvertime,
         isCandidate: operation === "campaign",
         hasUntriedService: outage.failures < endpoint.servicesToTry(error),
         hasConnected: transport.hasConnected,

@@ -1,5 +1,5 @@
-// What `fenced` and the calls in a transaction need from a database library. The folder `adapters` has this for eight libraries,
-// which it recognizes by their members, since this package imports none of them.
+// What `fenced` and the calls in a transaction need from a database library. The folder `adapters` has this for eight
+// libraries, which it recognizes by their members, since this package imports none of them.
 
 import { type FencepostError, failure } from "./errors.js";
 
@@ -43,9 +43,12 @@ export interface LockTarget {
   timeoutMs?: number | undefined;
   /** Returns an object that stands for the connection's present transaction, if the driver tells when one ends. */
   identify?: (() => object) | undefined;
-  /** If a cache answers all reads, how to turn that off. */
+  /** Set if a cache answers all reads. It tells the user how to turn that off. */
   cacheFix?: string | undefined;
-  /** For a library that would remember the failed work of `transactionOnce`. Calls `body` with the transaction for that work. */
+  /**
+   * Runs the work of `transactionOnce` so that the library forgets it if it fails, for example its hooks. `body` gets
+   * the transaction for that work.
+   */
   nest?: (<T>(body: (tx: unknown) => Promise<T>) => Promise<T>) | undefined;
 }
 

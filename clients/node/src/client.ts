@@ -1,4 +1,5 @@
 import { hostname } from "node:os";
+import type { Extras } from "./acquire.js";
 import { Endpoint } from "./endpoint.js";
 import { FencepostError, failure, type Holder, warn } from "./errors.js";
 import { FencedCall, type FencedOptions, type FencedWork } from "./fenced.js";
@@ -328,7 +329,7 @@ export class Fencepost implements AsyncDisposable {
     const names = sortedNames(given);
     return await SeveralLeases.take(names, options, {
       all: (options) => this.#lockAll(names, options),
-      one: (name, options) => this.#lock(name, options),
+      one: (name, options, extras) => this.#lock(name, options, extras),
     });
   }
 
@@ -341,11 +342,11 @@ export class Fencepost implements AsyncDisposable {
       return await this.#leasing.start(endpoint, (parts[0] as Part).grant, "release", { leases }, parts);
     };
     const extraTimeMs = (names.length - 1) * EXTRA_MS_FOR_EACH_LOCK;
-    const lease = await this.#leasing.acquire(endpoint, "take", options, accept, extraTimeMs, names);
+    const lease = await this.#leasing.acquire(endpoint, "take", options, accept, { extraTimeMs, names });
     return { lease, parts };
   }
 
-  #lock(name: string, options: LockOptions): Promise<RenewedLease> {
+  #lock(name: string, options: LockOptions, extras?: Extras): Promise<RenewedLease> {
     const endpoint = new Endpoint(this.#transport, "locks", name);
     const hold = (reply: Reply) => this.#leasing.hold(endpoint, reply, "release");
     const holdShared = async (reply: Reply) => {
@@ -353,7 +354,7 @@ export class Fencepost implements AsyncDisposable {
       SHARED_LEASES.add(lease);
       return lease;
     };
-    return this.#leasing.acquire(endpoint, "take", options, options.shared || options.of ? holdShared : hold);
+    return this.#leasing.acquire(endpoint, "take", options, options.shared || options.of ? holdShared : hold, extras);
   }
 
   async #campaign(name: string, options: CampaignOptions): Promise<RenewedLease & Leadership> {

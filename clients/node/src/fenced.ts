@@ -17,7 +17,7 @@ import type { NestingCheck } from "./nesting.js";
 import { optionsOf, type SeveralOptions, settingsOf, toSpan } from "./options.js";
 import { PoolWait } from "./pool-wait.js";
 import { findServerError } from "./server-errors.js";
-import type { Several, SeveralLeases } from "./several.js";
+import { MAX_NAMES, type Several, type SeveralLeases } from "./several.js";
 import { ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS } from "./sql.js";
 import { Stopwatch } from "./stopwatch.js";
 import { finished } from "./unfinished.js";
@@ -60,6 +60,7 @@ export class FencedCall {
   readonly #db: object;
   readonly #adapter: Adapter;
   readonly #rows: [NamedRow, ...NamedRow[]];
+  readonly #locks = new Set<string>();
   readonly #work: FencedWork<unknown, unknown>;
   readonly #options: SeveralOptions;
   readonly #setup: FencedOptions<unknown>["setup"];
@@ -90,7 +91,11 @@ export class FencedCall {
 
     const names = this.#lease?.held.names;
     const onlyLock = names?.length === 1 ? names[0] : undefined;
-    const [row, ...others] = [rows].flat().map((row) => namedRow(row, onlyLock, this.#adapter.timeZone));
+    const [row, ...others] = (Array.isArray(rows) ? rows : [rows]).flatMap((given) => {
+      const row = namedRow(given, onlyLock, this.#adapter.timeZone);
+      if (this.#locks.add(row.lock).size <= MAX_NAMES) return row;
+      throw failure("invalid", `the rows name more than ${MAX_NAMES} locks; divide them among several calls`);
+    });
     if (!row) throw failure("invalid", "fenced got no rows; name each row that a lock protects");
     this.#rows = [row, ...others];
   }
@@ -109,7 +114,7 @@ export class FencedCall {
       return this.#result;
     }
 
-    const locks = [...new Set(this.#rows.map((row) => row.lock))];
+    const locks = [...this.#locks];
     const held = await take(locks, this.#options).catch(rethrowAs("lost"));
     held.beginWork();
     FENCED_HOLDINGS.add(held);

@@ -1,4 +1,4 @@
-import { type Acquisition, acquire } from "./acquire.js";
+import { type Acquisition, acquire, type Extras } from "./acquire.js";
 import { Activities } from "./activities.js";
 import type { Endpoint } from "./endpoint.js";
 import { warn } from "./errors.js";
@@ -22,23 +22,28 @@ export class Leasing {
     this.label = label;
   }
 
-  /** Waits for a lease. Only a request for several locks has `names`. */
+  /** Waits for a lease. */
   acquire<T, Options extends AcquireOptions>(
     endpoint: Endpoint,
     operation: Acquisition<T>["operation"],
     { waitMs, signal, ...others }: Options,
     accept: Acquisition<T>["accept"],
-    extraTimeMs = 0,
-    names?: readonly string[],
+    extras: Extras = {},
   ): Promise<T> {
-    const fields = Object.assign(toFields(others), { client: this.label }, names && { names });
+    const { names } = extras;
+    const fields = Object.assign(
+      toFields(others),
+      { client: this.label },
+      names && { names },
+      names && waitMs && { queue: false },
+    );
     const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
     const activities = this.activities;
-    const wait = acquire({ activities, endpoint, operation, fields, extraTimeMs, accept, discard }, waitMs, signal);
+    const wait = acquire({ activities, endpoint, operation, fields, accept, discard, ...extras }, waitMs, signal);
     const { permits = Infinity, of = 0 }: LockOptions = others as object;
     // A nested call is no deadlock if it doesn't wait, or if the semaphore has room for its permits a second time.
     const fitsTwice = 2 * permits <= of;
-    return waitMs === 0 || fitsTwice ? wait : this.nesting.watch(names ?? [endpoint.lock], wait);
+    return waitMs === 0 || names || fitsTwice ? wait : this.nesting.watch(endpoint.lock, wait);
   }
 
   /** Starts the lease that a reply grants. */

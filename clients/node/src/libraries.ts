@@ -53,7 +53,10 @@ export type TransactionOf<Db> =
               ? NonNullable<Tx>
               : Db;
 
-/** What `transactionLock` and `transactionOnce` take: a transaction of a supported library, or a function that sends statements in one. */
+/**
+ * What `transactionLock` and `transactionOnce` take: a transaction of a supported library, or a function that sends
+ * statements in one.
+ */
 export type OpenTransaction =
   | PgConnection
   | DrizzleTransaction

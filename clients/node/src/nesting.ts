@@ -44,23 +44,16 @@ export class NestingCheck {
     return frame !== undefined && isInStackTrace(frame);
   }
 
-  /** Returns the outcome of `wait`, and warns in the meantime if a holder of one of these locks awaits it. */
-  watch<T>(locks: readonly string[], wait: Promise<T>): Promise<T> {
-    if (this.#hasWarned) return wait;
-    // Locks that were taken together have one frame.
-    let frames: Map<Frame, string> | undefined;
-    for (const lock of locks) {
-      const frame = this.#held.get(lock)?.frame;
-      if (frame && !frames?.has(frame)) frames = (frames ?? new Map()).set(frame, lock);
-    }
-    return frames ? this.#warnIfNested(frames, wait) : wait;
+  /** Returns the outcome of `wait`, and warns in the meantime if a holder of this lock awaits it. */
+  watch<T>(lock: string, wait: Promise<T>): Promise<T> {
+    const frame = this.#held.get(lock)?.frame;
+    return frame && !this.#hasWarned ? this.#warnIfNested(lock, frame, wait) : wait;
   }
 
-  async #warnIfNested<T>(frames: Map<Frame, string>, wait: Promise<T>): Promise<T> {
+  async #warnIfNested<T>(lock: string, frame: Frame, wait: Promise<T>): Promise<T> {
     // Only after this pause does the stack trace consist of the functions that await the call.
     await Promise.race([wait, realImmediate()]);
-    for (const [frame, lock] of frames) {
-      if (this.#hasWarned || !isInStackTrace(frame)) continue;
+    if (!this.#hasWarned && isInStackTrace(frame)) {
       this.#hasWarned = true;
       warn(
         `a call waits for ${lock}, which the work around it already holds; locks are not re-entrant, not even for ` +

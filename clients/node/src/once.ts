@@ -58,7 +58,7 @@ async function begin(
   const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : leasing.hold(endpoint, reply, "leave"));
   // Even a call that does not wait for the key waits for the store.
   const extraTimeMs = options.waitMs === 0 ? STORE_TIMEOUT_MS - TIMEOUT_MS : 0;
-  return await leasing.acquire(endpoint, "begin", options, accept, extraTimeMs);
+  return await leasing.acquire(endpoint, "begin", options, accept, { extraTimeMs });
 }
 
 /** Work that has awaited something may have had its effect, so its key stays even if its result is refused. */

@@ -3,6 +3,7 @@
 // makes a lock cheap under load.
 
 import { connect, type Socket } from "node:net";
+import { Alarm } from "./alarm.js";
 import { type Channel, type Exchange, type RawRequest, type RawResponse, RENEWALS_PATH } from "./exchange.js";
 import { IdTable } from "./id-table.js";
 
@@ -13,6 +14,8 @@ const WRITTEN_AT_ONCE = 64 * 1024;
  * all would move as one batch, and this process, the service and the store would take turns.
  */
 const MIN_BATCH = 4;
+/** A write that nobody waits for gets this long. It keeps the process alive despite `unref`, until its socket closes. */
+const LAST_WRITE_MS = 1000;
 /** The first line of a reply is an id, a status and the body's length. */
 const MAX_HEAD_BYTES = 64;
 const SPACE = 0x20;
@@ -48,6 +51,7 @@ export class PrivateConnection implements Channel {
   #isWritePlanned = false;
   /** While the service reads nothing, the calls wait in their queues, which they leave at their timeout. */
   #isCongested = false;
+  #lastWriteAlarm: Alarm | undefined;
   /** The beginning of a reply, if the rest is still on its way. */
   #partial: Buffer | undefined;
 
@@ -121,6 +125,19 @@ export class PrivateConnection implements Channel {
   #letProcessExit(call: Call): void {
     if (call.keepsProcessAlive && --this.#callsKeepingAlive === 0) this.#socket.unref();
     call.keepsProcessAlive = false;
+    this.#limitLastWrite();
+  }
+
+  get #blocksExit(): boolean {
+    return this.#callsKeepingAlive === 0 && this.#socket.writableLength > 0;
+  }
+
+  #limitLastWrite(): void {
+    if (!this.#blocksExit) return;
+    this.#lastWriteAlarm ??= new Alarm("request", LAST_WRITE_MS, () => {
+      this.#lastWriteAlarm = undefined;
+      if (this.#blocksExit) this.close(new Error("it has stopped reading requests"));
+    });
   }
 
   #planWrite(): void {
@@ -140,6 +157,7 @@ export class PrivateConnection implements Channel {
       if (text === "") return;
       this.#cancellations = "";
       this.#isCongested = !this.#socket.write(text);
+      this.#limitLastWrite();
     }
   }
 

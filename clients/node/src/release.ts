@@ -35,7 +35,7 @@ export async function sendRelease(release: Release): Promise<void> {
   const { transport } = endpoint;
   // A run without a recorded end counts as failed, so it always gets the full wait.
   const isRun = operation === "finish";
-  const isWorthRepeating = isRun || !isLost;
+  const isWorthWaiting = isRun || !isLost;
   const isShort = !isRun && (transport.sinceReleaseGaveUp?.elapsedMs ?? Infinity) < RECENTLY_MS;
 
   const began = new Stopwatch();
@@ -64,8 +64,10 @@ export async function sendRelease(release: Release): Promise<void> {
       if (isOver) transport.sinceReleaseGaveUp = new Stopwatch();
       // The service tries to end a run for longer than the caller waits, so the store's error may only come later.
       const isReasonKnown = !isRun || hasCode(error, "unavailable");
-      if (isOver && isWorthRepeating) repeatInBackground(release, isReasonKnown);
-      if (isOver || !isWorthRepeating) throw error;
+      if (isOver || !isWorthWaiting) {
+        repeatInBackground(release, began, isReasonKnown);
+        throw error;
+      }
       pausedMs += await backOff(pauses);
     }
   }
@@ -76,10 +78,13 @@ export function warnOfFailedRelease(name: string, error: unknown): void {
 }
 
 /**
- * Repeats the release while the lease lasts, unless the process ends first. `isReasonKnown` is false for a run whose
- * caller has not seen the store's own error. The first attempt that gets that error then logs it.
+ * Repeats the release for a whole TTL, unless the process ends first. Even a lost lease can last that long, since a
+ * renewal may only have lost its reply.
+ *
+ * `isReasonKnown` is false for a run whose caller has not seen the store's own error. The first attempt that gets that
+ * error then logs it.
  */
-function repeatInBackground(release: Release, isReasonKnown: boolean): void {
+function repeatInBackground(release: Release, began: Stopwatch, isReasonKnown: boolean): void {
   const { endpoint, operation, fields, watchdog } = release;
   const timeoutMs = operation === "finish" ? STORE_TIMEOUT_MS : RELEASE_TIMEOUT_MS;
   const attempt = () => endpoint.post(operation, fields, { timeoutMs, isInBackground: true });
@@ -91,8 +96,8 @@ function repeatInBackground(release: Release, isReasonKnown: boolean): void {
       if (isNewLoss) warn(`a run of ${endpoint.name} may have been taken over: ${messageOf(error)}`);
       const hasReason = hasCode(error, "unavailable");
       if (hasReason && !isReasonKnown) warnOfFailedRelease(endpoint.name, error);
-      const mayHelp = error instanceof UnavailableError && watchdog.remainingMs > 0;
-      if (mayHelp) repeatInBackground(release, isReasonKnown || hasReason);
+      const mayHelp = error instanceof UnavailableError && began.elapsedMs < watchdog.longestValidityMs;
+      if (mayHelp) repeatInBackground(release, began, isReasonKnown || hasReason);
     }
   };
   setTimeout(repeat, BACKGROUND_PAUSE_MS).unref();

@@ -16,9 +16,10 @@ export type Enclose = (work: () => Promise<unknown>) => Promise<unknown>;
 const realImmediate = setImmediate;
 /** The key is the work around the calls, or else their transaction. */
 const TURNS = new Turns<unknown>();
-/** The server cannot be asked while a statement of some failed work has the transaction aborted. */
+/** The id of each `tx`. We remember it, because the server answers nothing while failed work awaits its rollback. */
 const KNOWN_IDS = new WeakMap<object, unknown>();
 
+/** Calls `use` once the earlier calls on this transaction, or inside the same work, have ended. */
 export async function inTurn<T>(
   tx: object,
   target: LockTarget,
@@ -51,7 +52,7 @@ export async function inTurn<T>(
   });
 }
 
-/** The request also waits for a ROLLBACK that is under way. */
+/** Returns the id of the connection's present transaction, after any ROLLBACK that is under way. It takes no lock. */
 async function askId({ send, identify }: LockTarget): Promise<unknown> {
   const [, id] = firstRow(await send(LOCK_TRY.replace("$1", "NULL")));
   return identify?.() ?? id;

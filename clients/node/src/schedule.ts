@@ -53,7 +53,7 @@ export async function runOnSchedule(
     const tick = await ticks.untilDue(stop);
     if (tick === undefined) return undefined;
     const request = { ...terms, tick, waitMs, signal: stop };
-    const begin = () => leasing.acquire(endpoint, "begin", request, accept, extraTimeMs);
+    const begin = () => leasing.acquire(endpoint, "begin", request, accept, { extraTimeMs });
     const run = await begin().catch((error) => {
       if (error instanceof BusyError) ticks.markHandled(tick);
       // If this process was paused beyond the TTL, it has given its attempt back, and the tick still needs a run.

@@ -1,4 +1,6 @@
+import type { Extras } from "./acquire.js";
 import { forwardAbort } from "./activities.js";
+import { Alarm } from "./alarm.js";
 import { checkName } from "./endpoint.js";
 import { BusyError, failure, LeaseLostError, UnavailableError } from "./errors.js";
 import { noLease, parseGrant } from "./grant.js";
@@ -9,9 +11,11 @@ import type { Reply } from "./transport.js";
 import type { Part } from "./watchdog-group.js";
 
 /** As in the other languages. */
-const MAX_NAMES = 1000;
+export const MAX_NAMES = 1000;
 /** The store may not answer in less, and a busy lock would look like an outage. The client then tries once instead. */
 const MIN_WAIT_MS = 250;
+/** How long a failed call with a wait timeout waits for the release of the locks that it has got, as in the service. */
+const RELEASE_WITHIN_MS = 300;
 
 /** Several locks that you hold together. If you lose one of them, they all count as lost. */
 export interface Several extends AsyncDisposable {
@@ -30,7 +34,7 @@ export interface Several extends AsyncDisposable {
 /** The two ways to ask the service for the locks. */
 export interface Requests {
   all(options: SeveralOptions): Promise<{ lease: RenewedLease; parts: readonly Part[] }>;
-  one(name: string, options: SeveralOptions): Promise<RenewedLease>;
+  one(name: string, options: SeveralOptions, extras: Extras): Promise<RenewedLease>;
 }
 
 /** As for a single lease, the members of `Several` are own properties, and its methods are bound. */
@@ -54,7 +58,9 @@ export class SeveralLeases implements Several {
     if (options.waitMs !== Infinity) toSpan(options.waitMs ?? 0); // refuses a wrong value even if all locks are free
     if (names.length === 1) return await several.#takeOneByOne(options, leftMs, requests);
     try {
-      const { lease, parts } = await requests.all({ ...options, waitMs: 0 });
+      // Without a timeout, the service would keep the first locks to itself throughout an outage.
+      const waitMs = leftMs() === Infinity ? 0 : options.waitMs;
+      const { lease, parts } = await requests.all({ ...options, waitMs });
       several.#add(lease);
       for (const { grant, identity } of parts) {
         for (const name of identity.locks) several.#fences.set(name, grant.fence);
@@ -124,7 +130,8 @@ export class SeveralLeases implements Several {
     let { waitMs } = options;
     try {
       for (const name of this.names) {
-        const lease = await requests.one(name, { ...options, waitMs, signal: stop.signal });
+        const isOvertime = waitMs !== options.waitMs && waitMs === 0;
+        const lease = await requests.one(name, { ...options, waitMs, signal: stop.signal }, { isOvertime });
         this.#add(lease);
         this.#fences.set(name, lease.issuedFence);
         waitMs = leftMs() < MIN_WAIT_MS ? 0 : leftMs();
@@ -132,7 +139,8 @@ export class SeveralLeases implements Several {
       this.check();
       return this;
     } catch (error) {
-      await errorsOf(this.#leases.map((lease) => lease.release()));
+      const released = errorsOf(this.#leases.map((lease) => lease.release()));
+      await (leftMs() === Infinity ? released : atMost(RELEASE_WITHIN_MS, released));
       throw error;
     } finally {
       unlink();
@@ -154,9 +162,24 @@ async function errorsOf(promises: Promise<unknown>[]): Promise<unknown[]> {
   return (await Promise.allSettled(promises)).flatMap((end) => (end.status === "rejected" ? [end.reason] : []));
 }
 
+function atMost(limitMs: number, promise: Promise<unknown>): Promise<void> {
+  return new Promise((resolve) => {
+    const alarm = new Alarm("request", limitMs, resolve);
+    void promise.then(() => {
+      alarm.cancel();
+      resolve();
+    });
+  });
+}
+
 /** Checks the names, and returns them in the order of their bytes, in which all clients of Fencepost take locks. */
 export function sortedNames(names: Iterable<string>): string[] {
-  const list = typeof names === "object" && names && Symbol.iterator in names ? [...names] : [];
+  const isIterable = typeof names === "object" && names && Symbol.iterator in names;
+  const list = isIterable
+    ? Iterator.from(names)
+        .take(MAX_NAMES + 1)
+        .toArray()
+    : [];
   if (list.length === 0 || list.length > MAX_NAMES || list.some((name) => typeof name !== "string")) {
     throw failure("invalid", `the names of the locks must be a list of 1 to ${MAX_NAMES} strings`);
   }

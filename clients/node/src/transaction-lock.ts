@@ -22,6 +22,8 @@ export interface TransactionLockOptions {
 }
 
 const MAX_NAMES = 1000;
+/** A name may be repeated, so only this limit ends an iterable that repeats a few forever. */
+const MAX_ENTRIES = 1_000_000;
 const MAX_NAME_BYTES = 512;
 /** A longer wait takes several requests, each of which joins the server's queue again. */
 const LONGEST_WAIT_MS = 86_400_000;
@@ -143,12 +145,15 @@ async function ask(send: SendStatement, statement: string): Promise<[answer: str
 
 /** The names by their keys, in the order in which all clients take them. */
 function byKey(namespace: string, names: Iterable<string>): Map<string, string> {
-  const list = [...new Set(names)];
-  if (list.length === 0 || list.length > MAX_NAMES) {
-    throw failure("invalid", `the call names ${list.length} locks; pass 1 to ${MAX_NAMES}`);
+  const distinct = new Set<string>();
+  let entries = 0;
+  for (const name of names) {
+    if (distinct.add(name).size > MAX_NAMES || ++entries > MAX_ENTRIES)
+      throw failure("invalid", `the call names too many locks; pass 1 to ${MAX_NAMES}`);
   }
+  if (distinct.size === 0) throw failure("invalid", `the call names no lock; pass 1 to ${MAX_NAMES}`);
   const keyOf = (name: string) => createHash("sha256").update(`${namespace}\0${name}`).digest().readBigInt64BE();
-  const locks = list.map((name) => ({ name, key: keyOf(checked("lock name", name)) }));
+  const locks = [...distinct].map((name) => ({ name, key: keyOf(checked("lock name", name)) }));
   locks.sort((one, other) => Number(one.key - other.key));
   return new Map(locks.map(({ name, key }) => [`${key}`, name]));
 }

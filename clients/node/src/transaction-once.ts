@@ -175,8 +175,8 @@ class OnceCall {
 
       const leftMs = waitMs - this.#began.elapsedMs;
       const mayWait = typeof waitFor === "string" && leftMs > 0;
-      const wait = async () => await waitForKeys(target, [String(waitFor)], leftMs, signal);
-      if (!mayWait || (await wait()) !== undefined) {
+      const isFree = mayWait && (await waitForKeys(target, [waitFor], leftMs, signal)) === undefined;
+      if (!isFree) {
         const problem = `another transaction is doing the work of ${key}, so this call has not run it; try again later`;
         return { refusal: new BusyError("busy", problem, { lock: key }) };
       }

@@ -17,19 +17,11 @@ export interface Observable<T> {
 /** Returns the result of work that has returned `value`. An abort of the lease's signal stops an Observable. */
 export function finished<T>(value: T | Observable<T>, held?: unknown): T | Promise<T> {
   if (isObservable(value)) return lastValue<T>(value, Object(held).signal).then((last) => finished(last));
-  const refusal = refusalOf(value);
-  if (refusal) throw refusal;
-  return value;
-}
-
-/** Returns the error for a result that is, or lists, something that has not run. */
-export function refusalOf(value: unknown): FencepostError | undefined {
-  if (isObservable(value)) return undefined;
   for (const each of Array.isArray(value) ? value : [value]) {
     const problem = whatHasNotRun(each);
-    if (problem) return notRun(problem);
+    if (problem) throw notRun(problem);
   }
-  return undefined;
+  return value;
 }
 
 /** A lock's work may return a function, but as a stored result, it can only be a call that somebody has forgotten. */
@@ -38,6 +30,7 @@ export function refuseFunction<T>(value: T): T {
   return value;
 }
 
+/** Describes a value that stands for work which has not run, in words that follow "the work has returned". */
 export function whatHasNotRun(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (isGenerator(value)) return "a generator instead of running it; consume it inside the work";

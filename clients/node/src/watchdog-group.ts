@@ -76,6 +76,10 @@ export class WatchdogGroup implements Watch {
     return Math.max(...this.#watchdogs.map((watchdog) => watchdog.remainingMs));
   }
 
+  get longestValidityMs(): number {
+    return Math.max(...this.#watchdogs.map((watchdog) => watchdog.longestValidityMs));
+  }
+
   get signal(): AbortSignal {
     this.poll();
     return this.#aborter.signal;

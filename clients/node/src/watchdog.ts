@@ -25,6 +25,8 @@ export class Watchdog {
   onLoss: ((loss: LeaseLostError) => void) | undefined;
   /** Whether the client has closed and stopped waiting for the holder. */
   hasGivenUp = false;
+  /** The most that the service has granted at a time, which is about the TTL. */
+  longestValidityMs: number;
   readonly #endpoint: Endpoint;
   readonly #identity: object;
   readonly #noticeMs: number;
@@ -53,6 +55,7 @@ export class Watchdog {
     this.#noticeMs = noticeMsOf(grant);
     this.#endsWithService = grant.endsWithService;
     this.#grant = grant;
+    this.longestValidityMs = grant.validityMs;
   }
 
   /** After a wait, the client does not know when the lease began. Then it must `confirm` the lease before `start`. */
@@ -159,6 +162,7 @@ export class Watchdog {
   #accept(grant: Validity): void {
     const pauseMs = Math.max(grant.validityMs / 3, MIN_PAUSE_MS);
     this.#grant = grant;
+    this.longestValidityMs = Math.max(this.longestValidityMs, grant.validityMs);
     this.#lastError = undefined;
     this.#planRenewal(0, this.#endsWithService ? Math.min(pauseMs, RETRY_MS) : pauseMs);
   }

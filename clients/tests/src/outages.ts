@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases } from "./case.js";
 import { Driver } from "./driver.js";
 import { atFirst, relay, UNAVAILABLE } from "./relay.js";
-import { ask, eventually, read, redisCli, who } from "./servers.js";
+import { ask, eventually, read, redisCli, run, who } from "./servers.js";
 
 /** So long that only a release frees a lock. */
 const ttlMs = 500_000;
@@ -52,6 +52,22 @@ export const OUTAGES: Cases = {
     await sleep(2300); // until both are being repeated
     own.process.stdin.end();
     await once(own.process, "exit", { signal: AbortSignal.timeout(3000) });
+  },
+
+  async "a process can exit while large requests wait for a stopped private service"({ client, servers, store }) {
+    using own = new Driver(client.language);
+    const target = { url: store, isStore: true };
+    await (await own.hold(target, "a")).finish();
+    const service = Number((await run("pgrep", ["-P", `${own.process.pid}`])).stdout);
+    process.kill(service, "SIGSTOP");
+    servers.test.after(() => process.kill(service, "SIGKILL"));
+
+    const calls = [..."abcd"].map((key) => own.start("once", target, key, { payload: "x".repeat(250_000) }));
+    await sleep(2000); // until they fill the socket
+    for (const call of calls) call.send({ do: "cancel" });
+    for (const call of calls) await call.expectError("Cancelled");
+    own.process.stdin.end();
+    await once(own.process, "exit", { signal: AbortSignal.timeout(25_000) });
   },
 
   async "a leader that resigns while the store hangs for a moment is no longer shown"({ client, redis, service }) {

@@ -1,6 +1,7 @@
-// The releases of nested blocks, one after the other, while the service is unreachable.
+// Releases while the service is unreachable, above all those of nested blocks, which come one after the other.
 
 import assert from "node:assert/strict";
+import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases, World } from "./case.js";
 import { BAD_GATEWAY, misdirect, relay } from "./relay.js";
 import { eventually, who } from "./servers.js";
@@ -38,6 +39,29 @@ export const RELEASES: Cases = {
   async "a release that did not wait frees its lock after a restart all the same"(world) {
     await releaseThroughOutage(world, "outer inner");
     await eventually(async () => (await holders(world, "outer")) === 0);
+  },
+
+  async "the release of a lost lease is repeated, since a renewal without a reply may have extended it"(world) {
+    let isCut = false;
+    let hasReleased = false;
+    const proxy = await relay(
+      world.servers.test,
+      world.service,
+      (request, reply, socket) => {
+        hasReleased ||= !isCut && request.includes("/release");
+        socket.write(isCut ? BAD_GATEWAY : reply);
+      },
+      (request) => (isCut ? misdirect(request) : request), // this spares the renewals, whose URL has no name
+    );
+    const holder = await world.client.hold(proxy, "a", { ttlMs: 20_000 });
+    isCut = true;
+    await holder.expect("lost");
+    await holder.end().expectError("LeaseLost");
+    await sleep(3000); // beyond the first repetition
+
+    isCut = false;
+    await eventually(() => hasReleased);
+    assert.equal(await holders(world, "a"), 0);
   },
 };
 

@@ -3,8 +3,9 @@
 import assert from "node:assert/strict";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Cases } from "./case.js";
+import { Driver } from "./driver.js";
 import type { Target } from "./protocol.js";
-import { distant } from "./relay.js";
+import { distant, relay, UNAVAILABLE } from "./relay.js";
 import { ask, eventually, read, who } from "./servers.js";
 
 const held = async (service: Target) => (await read<{ name: string }[]>(service, "/v1/locks")).map(({ name }) => name);
@@ -68,6 +69,46 @@ export const SEVERAL: Cases = {
     assert.equal(fence?.split(",")[0], before?.fence_str);
     await both.finish();
     assert.deepEqual((await who(service, "a")).holders, []);
+  },
+
+  async "a wait for several locks ends at its timeout if the store hangs"({ client, servers, redis, store }) {
+    using own = new Driver(client.language);
+    const slow = `${store}&timeout=10s`;
+    const targets = [{ url: slow, isStore: true }, await servers.service(slow)];
+    for (const target of targets) await (await own.hold(target, "a")).finish();
+    redis.pause();
+    for (const target of targets) {
+      const began = Date.now();
+      const { at } = await own.start("several", target, "a b", { waitMs: 1000 }).expectError("Unavailable");
+      assert(at - began < 6000, `a wait of 1 s took ${at - began} ms`);
+    }
+  },
+
+  async "a wait for several locks that has failed does not wait long for its releases"({ client, servers, service }) {
+    await client.hold(service, "b");
+    let releasedAt = 0;
+    const proxy = await relay(servers.test, service, (request, reply, socket) => {
+      if (request.includes("/release")) releasedAt ||= Date.now();
+      else socket.write(reply);
+    });
+    const { at } = await client.start("several", proxy, "a b", { waitMs: 3000 }).expectError("Busy");
+    await eventually(() => releasedAt > 0);
+    assert(at - releasedAt < 3000, `the call waited ${at - releasedAt} ms for a release`);
+    assert.deepEqual(await held(service), ["b"]);
+  },
+
+  async "after the timeout, each remaining lock gets one attempt at the store"({ client, servers, service }) {
+    await client.hold(service, "b");
+    let attempts = 0;
+    // The lock "a" arrives after the timeout, and then the store fails.
+    const proxy = await relay(servers.test, service, (request, reply, socket) => {
+      if (request.includes("/take?name=a")) setTimeout(() => socket.write(reply), 4000);
+      else socket.write(request.includes("/take?name=b") ? UNAVAILABLE : reply);
+      if (request.includes("/take?name=b")) attempts++;
+    });
+    const target = { ...proxy, others: [proxy.url] };
+    await client.start("several", target, "a b", { waitMs: 4000 }).expectError("Unavailable");
+    assert.equal(attempts, 1);
   },
 
   async "the loss of one of several locks stops the work, and the others stay until its end"({ client, service }) {

@@ -3,7 +3,8 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
-import { Fencepost } from "fencepost";
+import { Fencepost, transactionLock } from "fencepost";
+import pg from "pg";
 import { of } from "rxjs";
 import { ask, Servers } from "./servers.js";
 
@@ -115,6 +116,28 @@ describe("values in Node", { timeout: 180_000 }, () => {
 
   it("values: a password in the URL of a service may have a bare percent sign", () => {
     assert.doesNotThrow(() => new Fencepost("http://ann:100%@127.0.0.1"));
+  });
+
+  it("values: too many locks are refused before they are all read", async () => {
+    function* endless(nameOf: (index: number) => string, limit: number) {
+      for (let index = 0; index < limit; index++) yield nameOf(index);
+      assert.fail("the call reads on");
+    }
+    const refusal = { code: "invalid", message: /1000/ };
+    const client = new pg.Client(); // it never connects
+    await assert.rejects(locks.several(endless(String, 2000)), refusal);
+    await assert.rejects(transactionLock(client, endless(String, 2000)), refusal);
+    await assert.rejects(
+      transactionLock(
+        client,
+        endless(() => "same", 2_000_000),
+      ),
+      refusal,
+    );
+
+    const rows = Array.from({ length: 2000 }, (_, id) => ({ lock: `${id}`, table: "orders", key: { id } }));
+    Object.defineProperty(rows, 1999, { get: () => assert.fail("the call reads on") });
+    await assert.rejects(locks.fenced(new pg.Pool(), rows, String), refusal);
   });
 
   it("values: a lease can be destructured and spread, also without a fence", async (test) => {

@@ -49,7 +49,7 @@ _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 @contextlib.contextmanager
 def uncommitted_work(is_uncommitted: Callable[[], bool] = lambda: True) -> Iterator[None]:
     """Mark the block as the work of one of our transactions. A task or a hook can outlast that."""
-    checks = [is_uncommitted]
+    checks = [is_uncommitted]  # a reset of the variable would miss the tasks that have copied it
     _works.set((*(work for work in _works.get() if work()), lambda: any(check() for check in checks)))
     try:
         yield
@@ -127,7 +127,7 @@ class TransactionGuard:
         return []
 
     def _remedy(self) -> str:
-        sessions = [session_of(getattr(writer, "connection", self)) for writer in self._open_writers()]
+        sessions = [_session_of_writer(writer) for writer in self._open_writers()]
         if any(session and not session.in_transaction() for session in sessions):
             return (
                 "the session has joined a connection's transaction, so call `connection.commit()` before it ends, or "
@@ -221,9 +221,8 @@ def is_autocommit(connection: Any) -> bool:
 def _note_closing(session: Any) -> None:
     """Remember the uncommitted writes of a session that we are about to close, since that drops them."""
     for guard in _current_guards():
-        writers = [session_of(getattr(writer, "connection", guard)) for writer in guard._open_writers()]
-        is_test_writer = session.get_transaction() in guard._open_writers()
-        guard._has_dropped_writes |= is_test_writer or session in (*writers, *guard._changed_sessions())
+        writing = map(_session_of_writer, guard._open_writers())
+        guard._has_dropped_writes |= session in (*writing, *guard._changed_sessions())
 
 
 @functools.cache
@@ -289,6 +288,11 @@ def _note_statement(connection: Any, _cursor: object, statement: str, *_: object
 def session_of(connection: Any) -> Any:
     """Return the session that uses a connection of SQLAlchemy, or None."""
     return _sessions[connection]() if connection in _sessions else None
+
+
+def _session_of_writer(transaction: Any) -> Any:
+    """A writer is the transaction of a connection, or in a test, that of a session."""
+    return transaction.session if hasattr(transaction, "session") else session_of(transaction.connection)
 
 
 def _current_guards() -> Iterator[TransactionGuard]:

@@ -285,7 +285,7 @@ def test_each_kind_of_write_counts(fencepost_store: MemoryStore, session: Sessio
 
     asyncio.run(request(lambda order: setattr(order, "total", session.scalar(sa.select(Order.total)))))  # only a read
     session.rollback()
-    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
+    with pytest.raises(fencepost.Invalid, match=r"before SQLAlchemy has committed.*call `session.commit\(\)`"):
         asyncio.run(request(lambda order: CHANGES[change](session, order)))
     session.rollback()
     asyncio.run(request(lambda order: (CHANGES[change](session, order), session.commit())))  # type: ignore[func-returns-value]

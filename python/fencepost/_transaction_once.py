@@ -37,7 +37,10 @@ Rows = Sequence[Sequence[Any]]
 
 DEFAULT_TABLE = "fencepost_requests"
 _DEFAULT_KEEP = "24h"
-_MAX_RESULT_BYTES = 256 * 1024  # as in the other languages
+# The limits of all languages.
+_MIN_KEEP_SECONDS = 0.01
+_MAX_KEEP_SECONDS = 365 * 24 * 3600
+_MAX_RESULT_BYTES = 256 * 1024
 _NO_RESULT = b"fencepost has no result"
 
 _calls: ContextVar[tuple[TransactionOnce, ...]] = ContextVar("fencepost.transaction_once", default=())
@@ -116,9 +119,9 @@ class TransactionOnce:
         self._results = Results(key, codec)
         self._fingerprint = fingerprint(payload)
         self._wait = None if wait is None else _native.seconds(wait)
-        self._keep = float(_native.seconds(_DEFAULT_KEEP if keep_for is None else keep_for))
-        if not self._keep:
-            raise Invalid("`keep_for` is 0, so every retry would repeat the work; pass a longer time")
+        self._keep = _native.seconds(_DEFAULT_KEEP if keep_for is None else keep_for)
+        if not _MIN_KEEP_SECONDS <= self._keep <= _MAX_KEEP_SECONDS:
+            raise Invalid(f"`keep_for` is {keep_for!r}, but must be between 10 ms and 365 days")
         self._outer = [each for each in _calls.get() if each._encloses(transaction)]
 
     def run_blocking(self, work: Callable[[], object]) -> Any:

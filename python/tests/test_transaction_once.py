@@ -258,3 +258,13 @@ def test_the_recipe_of_the_manual(bank: str, other: Any) -> None:
     names = {"connection": other, "account": 7, "sent_key": "a", "total": 30}
     assert [run(recipe("Run work once in a transaction"), **names)["order_id"] for _ in range(2)] == [1, 1]
     assert other.execute("SELECT total FROM orders").fetchall() == [(30,)]
+
+
+@pytest.mark.quick
+@pytest.mark.usefixtures("fencepost_store")
+@pytest.mark.parametrize("keep_for", [0, 0.001, "366d"])
+def test_keep_for_has_the_limits_of_once(keep_for: float | str) -> None:
+    with Session(sa.create_engine("sqlite://")) as session:
+        fencepost.sqlalchemy.create_once_table(session)
+        with pytest.raises(fencepost.Invalid, match="between 10 ms and 365 days"):
+            fencepost.sqlalchemy.transaction_once(session, "k", lambda: 1, keep_for=keep_for)

@@ -16,6 +16,7 @@ from fencepost import _native, _scoped_sessions
 
 Result = TypeVar("Result")
 
+# The modules whose frames run a job on a pooled thread.
 _POOLS = {"anyio._backends._asyncio", "asgiref.current_thread_executor", "concurrent.futures.thread"}
 
 
@@ -47,7 +48,7 @@ class Caller:
     def __init__(self) -> None:
         self.holds: dict[str, list[ref[Any]]] = {}
         self.shares: dict[str, Counter[Share]] = {}
-        """The shares of those holds. They show that a request cannot hang without a look at each hold."""
+        """How many of those holds have each share, so that the check for deadlocks need not visit every reader."""
         self._owners: WeakKeyDictionary[_native.Client, _native.Reentrant] | None = None
 
     def reentrant(self, client: _native.Client) -> _native.Reentrant:

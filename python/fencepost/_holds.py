@@ -146,6 +146,7 @@ def holds_of(caller: Caller, client: _native.Client, name: str, among: Sequence[
 
 
 def _has_room(caller: Caller, name: str, share: Share) -> bool:
+    """Return whether all of the caller's holds are readers or permits, and together still admit this request."""
     counts = list(caller.shares.get(name, Counter()).items())
     totals = [each._replace(permits=each.permits * count) for each, count in counts]
     return sum(count for _, count in counts) == len(caller.holds.get(name, ())) and not share.is_blocked_by(totals)

@@ -18,7 +18,7 @@ from fencepost._options import Span, options
 from fencepost._requests import BaseLocks, Request
 from fencepost._scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._warnings import warn_of_blocked_loop
-from fencepost.errors import Error, Invalid
+from fencepost.errors import Error, Invalid, _is_late_refusal
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec
@@ -161,7 +161,7 @@ class Jobs(BaseLocks[Request]):
                         ending.is_stopping = True
                         raise
                     except Invalid as error:
-                        ending.is_refused = error._is_after_work
+                        ending.is_refused = _is_late_refusal(error)
                         raise
                     finally:
                         ending.is_stopping |= bool(stop and stop.is_set())

@@ -47,6 +47,7 @@ class BaseLease(Hold):
     """The exception that the program was handling when it acquired the lease, so that it isn't taken for the work's."""
     _transaction_guard: TransactionGuard | None = None
     _is_awaiting_commit: Callable[[], bool] | None = None
+    """Set once the program has released the lease and we have put that off. It tells whether the delay goes on."""
     _work_until: float | None = None
 
     def __init__(self, native: _native.Lease, request: BaseLock[Held], caller: Caller) -> None:

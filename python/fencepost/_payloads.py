@@ -34,4 +34,5 @@ def _stable(value: object) -> object:
 
 def _canonical(json: str) -> bytes:
     """Return the text in which 1 and 1.0 are the same, as they are in a set."""
+    # Inside a list, a string keeps its quotes. The slice drops the brackets, and the byte that marks the bytes as JSON.
     return (_native.payload_bytes(f"[{json}]") or b"")[2:-1]

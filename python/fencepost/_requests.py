@@ -17,7 +17,7 @@ from fencepost.errors import Invalid
 
 Request = TypeVar("Request", bound=BaseLock[Any])
 
-_MAX_NAMES = 1000
+_MAX_NAMES = 1000  # the limit of `several` in the Rust library
 
 
 class ReadWrite(Generic[Request]):

@@ -59,7 +59,8 @@ class SessionOrConnection(Transaction):
             if is_autocommit(connection):
                 raise outside_transaction(_NO_AUTOCOMMIT)
             # The driver of SQLite begins only at the first write, so the savepoint's release would commit.
-            if self.dialect == "sqlite" and not getattr(connection.connection.driver_connection, "in_transaction", 1):
+            driver = connection.connection.driver_connection
+            if self.dialect == "sqlite" and not getattr(driver, "in_transaction", True):
                 connection.exec_driver_sql("BEGIN")
             self._savepoint = self._session.begin_nested()
             _open_savepoints.add(self._savepoint)
@@ -79,6 +80,7 @@ class SessionOrConnection(Transaction):
     async def flush(self) -> None:
         """See `Transaction`."""
         if not (self._savepoint and self._savepoint.is_active):
+            # A failed flush leaves our savepoint in place, whereas a commit or a rollback removes it.
             raise aborted_work() if self._session.get_nested_transaction() is self._savepoint else ended_transaction()
         if isinstance(self._session, Session):
             await self._call(self._session.flush)

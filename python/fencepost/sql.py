@@ -207,7 +207,10 @@ def _refuse_async(connection: Any, async_form: str) -> None:
 
 def _refuse_blocking(connection: Any) -> None:
     if not is_async(connection):
-        raise Unsupported(f"a {type(connection).__name__} is no asyncio connection of asyncpg or psycopg")
+        raise Unsupported(
+            "this call needs a connection of asyncpg or psycopg's `AsyncConnection`, but got a "
+            f"{type(connection).__name__}; for a blocking connection, use the form without `_async`"
+        )
 
 
 @contextlib.contextmanager

@@ -334,7 +334,7 @@ def test_wrong_names_and_databases_are_refused(database: str) -> None:
                 client.lock(names)
         for wait in (None, 1):
             client.lock(map(str, range(1000)), wait=wait)
-    with psycopg.connect(database) as connection, pytest.raises(fencepost.Unsupported, match="no asyncio connection"):
+    with psycopg.connect(database) as connection, pytest.raises(fencepost.Unsupported, match="without `_async`"):
         asyncio.run(sql.transaction_lock_async(connection, "a"))
     with Session(sa.create_engine("sqlite://")) as session, pytest.raises(fencepost.Unsupported, match="PostgreSQL"):
         fencepost.sqlalchemy.transaction_lock(session, "a")

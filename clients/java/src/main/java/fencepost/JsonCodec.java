@@ -99,8 +99,8 @@ final class JsonCodec {
         try {
             return (T) library.read(json, type);
         } catch (RuntimeException error) {
-            throw new FencepostException("not-kept", "the work of " + key + " is done, but its stored result is no "
-                    + type.getTypeName() + "; ask for the type that the first call had", error).withHttpStatus();
+            throw new FencepostException("not-kept", "the work of " + key + " is done, but its stored result is not "
+                    + "a " + type.getTypeName() + "; ask for the type that the first call had", error).withHttpStatus();
         }
     }
 

@@ -44,8 +44,10 @@ final class KeptLocks {
 
         /** Call it in place of the release. Returns false if that is due now, also to report a loss. */
         boolean keepsLocks() {
-            if (thread != Thread.currentThread() || isCompleting || isKept) {
-                return isKept && thread == Thread.currentThread();
+            if (thread != Thread.currentThread()) {
+                return false;
+            } else if (isKept || isCompleting) {
+                return isKept;
             }
             locks.interrupt().postpone();
             if (locks.poll() != null || locks.leases().get(0).isReleased()) {
@@ -54,7 +56,8 @@ final class KeptLocks {
             if (kept.get() == null) {
                 kept.set(new ArrayList<>());
             }
-            isKept = kept.get().add(this);
+            kept.get().add(this);
+            isKept = true;
             return true;
         }
 
@@ -112,7 +115,10 @@ final class KeptLocks {
         return null;
     }
 
-    /** Takes further locks, which are sorted. Waits in ascending order cannot form a cycle, so only others are cut. */
+    /**
+     * Takes further locks, whose names are sorted. Waits in ascending order cannot form a cycle, so the wait has a
+     * limit only if this thread keeps a lock with a later name.
+     */
     <L> L take(List<String> names, Options options, Taking<L> taking) throws InterruptedException {
         List<String> mine = kept.get() == null
                 ? List.of()

@@ -61,10 +61,12 @@ final class Payloads {
         return Arrays.equals(text.getBytes(UTF_8), bytes) ? Optional.of(new JsonPrimitive(text)) : Optional.empty();
     }
 
-    /** Returns what the table of {@code transactionOnce} keeps of a payload. Both can be null. */
+    /** Returns what the table of {@code transactionOnce} keeps of a payload, or null if there is none. */
     byte[] fingerprint(Object payload) {
-        if (payload == null || payload instanceof byte[]) {
-            return payload == null ? null : sha256((byte[]) payload);
+        if (payload == null) {
+            return null;
+        } else if (payload instanceof byte[] bytes) {
+            return sha256(bytes);
         }
         JsonElement json = write(forTable, payload);
         if (json instanceof JsonPrimitive text && text.isString()) {

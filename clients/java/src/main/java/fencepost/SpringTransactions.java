@@ -17,7 +17,6 @@ public final class SpringTransactions {
     private static final int UNKNOWN = 2;
     /** The number of callbacks that our commit always registers. Any further callback is the program's. */
     private static final int OWN_CALLBACKS = 2;
-    private static final String CONNECTION_HOLDER = Spring.CONNECTION_HOLDER;
     /** The server runs the query of such a cursor at the commit, which then fails. */
     private static final String FORBID_COMMIT = "DECLARE fencepost_failed CURSOR WITH HOLD FOR "
             + "SELECT pg_catalog.current_setting('the transaction has failed')";
@@ -68,12 +67,12 @@ public final class SpringTransactions {
 
     /** Refuses a transaction on this pool, and frees the thread's connections, which the lock's holder may need. */
     void prepareThread() throws SQLException {
-        Object holder = resourceOf(pool);
+        Object holder = spring.resourceOf(pool);
         if (spring.isInTransaction() && !spring.hasTransactionEnded() && spring.isOfTransaction(holder)) {
             throw JdbcTransaction.insideTransaction();
         }
         // In a listener, the program may still have the connection of the transaction that has ended.
-        boolean isInUse = holder != null && (Boolean) spring.call(CONNECTION_HOLDER, holder, "isOpen");
+        boolean isInUse = holder != null && (Boolean) spring.call(Spring.CONNECTION_HOLDER, holder, "isOpen");
         if (!isInUse && !spring.hasChangedConnection()) {
             EntityManagers.releaseConnections(spring);
         }
@@ -94,24 +93,20 @@ public final class SpringTransactions {
         }
     }
 
-    private Object resourceOf(Object factory) {
-        return spring.resourceOf(factory);
-    }
-
     /**
      * In a listener after a commit of JDBC's manager, returns the connection that it keeps until all listeners have
      * returned. Enough listeners that each needed another would wait for each other. Returns null if there is none.
      */
     private Connection connectionOfEndedTransaction(Object resource) {
-        if (!spring.type(CONNECTION_HOLDER).isInstance(resource) || spring.hasChangedConnection()) {
+        if (!spring.type(Spring.CONNECTION_HOLDER).isInstance(resource) || spring.hasChangedConnection()) {
             return null;
         }
         try {
-            Method isManaged = spring.type(CONNECTION_HOLDER).getDeclaredMethod("isTransactionActive");
+            Method isManaged = spring.type(Spring.CONNECTION_HOLDER).getDeclaredMethod("isTransactionActive");
             if (!isManaged.trySetAccessible() || !(Boolean) isManaged.invoke(resource)) {
                 return null;
             }
-            Connection connection = (Connection) spring.call(CONNECTION_HOLDER, resource, "getConnection");
+            Connection connection = (Connection) spring.call(Spring.CONNECTION_HOLDER, resource, "getConnection");
             return !connection.isReadOnly() && JdbcTransaction.endUnusedTransaction(connection) ? connection : null;
         } catch (ReflectiveOperationException | SQLException unusable) {
             return null;
@@ -132,7 +127,7 @@ public final class SpringTransactions {
         void begin() {
             // With open-in-view, JPA would give the work the entities that the request has read before the lock.
             // Spring itself sets a resource aside that belongs to some other scope.
-            Object resource = resourceOf(factory);
+            Object resource = spring.resourceOf(factory);
             Connection idle = connectionOfEndedTransaction(resource);
             String holder = "transaction.support.ResourceHolderSupport";
             if (idle != null
@@ -141,12 +136,12 @@ public final class SpringTransactions {
             }
             if (idle != null) {
                 spring.call(Spring.THREAD, null, "bindResource", factory,
-                        spring.create(CONNECTION_HOLDER, Connection.class, idle));
+                        spring.create(Spring.CONNECTION_HOLDER, Connection.class, idle));
             }
 
             // In a listener after a commit, the default would join the transaction that has ended, and never commit.
             status = spring.call(Spring.MANAGER, manager, "getTransaction", spring.requiresNew());
-            if (resourceOf(pool) == null) {
+            if (spring.resourceOf(pool) == null) {
                 throw new InvalidRequestException("the transaction manager does not share its JDBC connection, so the "
                         + "work has not run; give the EntityManagerFactory the JpaVendorAdapter of your provider");
             }
@@ -155,7 +150,7 @@ public final class SpringTransactions {
 
         @Override
         public void bypassCache(List<FencedRow> rows) {
-            EntityManagers.bypassCache(spring, resourceOf(factory), rows);
+            EntityManagers.bypassCache(spring, spring.resourceOf(factory), rows);
         }
 
         @Override

@@ -1,7 +1,6 @@
 package fencepost;
 
 import java.sql.SQLException;
-import java.util.concurrent.atomic.AtomicInteger;
 
 // # Design
 //
@@ -14,8 +13,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 final class TransactionCheck {
     private static final String UNLESS_NO_ROWS = "if it protects no rows of that transaction, as around a REQUIRES_NEW "
             + "method, add .inTransaction() to its Options";
-    /** How many calls of {@code fenced} and {@code transactionOnce} are running their work on this thread. */
-    private static final ThreadLocal<AtomicInteger> OWN_TRANSACTIONS = new ThreadLocal<>();
+    /** Set while this thread runs the work of {@code fenced} or {@code transactionOnce}, and otherwise null. */
+    private static final ThreadLocal<Boolean> IN_OWN_TRANSACTION = new ThreadLocal<>();
 
     interface Body<T, E extends Exception> {
         T run() throws E, SQLException, InterruptedException;
@@ -33,7 +32,7 @@ final class TransactionCheck {
     }
 
     static void beforeOnce(String key, Options options) {
-        boolean isInOwn = OWN_TRANSACTIONS.get() != null && !options.mayEndInTransaction();
+        boolean isInOwn = IN_OWN_TRANSACTION.get() != null && !options.mayEndInTransaction();
         if (isInOwn || findOpenTransaction(key, options) != null) {
             throw new InvalidRequestException("once would store the result of " + key + " before "
                     + (isInOwn ? "the enclosing transaction commits" : "Spring commits the open transaction")
@@ -47,17 +46,15 @@ final class TransactionCheck {
     /** Runs the work of {@code fenced} or {@code transactionOnce}, in which {@code once} is refused. */
     static <T, E extends Exception> T runInOwnTransaction(Body<T, E> work)
             throws E, SQLException, InterruptedException {
-        if (OWN_TRANSACTIONS.get() == null) {
-            OWN_TRANSACTIONS.set(new AtomicInteger());
-        }
-        OWN_TRANSACTIONS.get().incrementAndGet();
+        boolean isOutermost = IN_OWN_TRANSACTION.get() == null;
+        IN_OWN_TRANSACTION.set(true);
         try {
             T result = work.run();
             LazyWork.refuseInTransaction(result);
             return result;
         } finally {
-            if (OWN_TRANSACTIONS.get().decrementAndGet() == 0) {
-                OWN_TRANSACTIONS.remove();
+            if (isOutermost) {
+                IN_OWN_TRANSACTION.remove();
             }
         }
     }

@@ -36,7 +36,9 @@ async def finish_async(work: Callable[[], object]) -> object:
     """Do the work in this task, and return its result."""
     result = work()  # a plain function has done its work by now, so it must not count as failed
     while inspect.isawaitable(result):
-        result = await result
+        pending, result = result, await result
+        if result is pending:  # a model of Tortoise ORM, for example, returns itself
+            break
     if inspect.isasyncgen(result):
         return [each async for each in result]
     if isinstance(result, concurrent.futures.Future):
@@ -46,7 +48,9 @@ async def finish_async(work: Callable[[], object]) -> object:
 
 def is_observable(result: object) -> bool:
     """Return whether the result is one of ReactiveX, whose work begins only when somebody subscribes."""
-    return any(kind.__name__ == "Observable" and hasattr(kind, "subscribe") for kind in type(result).__mro__)
+    # A program's own class for the observer pattern can have the same name and `subscribe`, but has no `pipe`.
+    bases = (kind for kind in type(result).__mro__ if kind.__name__ == "Observable")
+    return any(hasattr(kind, "subscribe") and hasattr(kind, "pipe") for kind in bases)
 
 
 class Results:

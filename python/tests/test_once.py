@@ -6,7 +6,7 @@ import asyncio
 import functools
 import gc
 import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future
 from typing import Any
 from unittest import mock
@@ -148,9 +148,34 @@ def test_a_forgotten_await_repeats_no_charge(locks: fencepost.Locks) -> None:
     assert asyncio.run(locks.aio.exclusive("b")(work)()) == "paid"
 
 
-def test_an_observable_is_neither_stored_nor_released_as_done(once: Call, locks: fencepost.Locks) -> None:
+def test_a_row_that_awaits_to_itself_is_a_result(locks: fencepost.Locks) -> None:
+    class Row:
+        """Like a model of Tortoise ORM."""
+
+        awaits = 0
+
+        def __await__(self) -> Generator[Any, None, Row]:
+            self.awaits += 1
+            assert self.awaits < 100, "the call would never end"
+            return asyncio.sleep(0, self).__await__()
+
+    codec = (lambda _: 42, str)
+    assert asyncio.run(locks.aio.once("a", lambda: asyncio.sleep(0, Row()), codec=codec)) == "42"
+
+
+def test_the_programs_own_observable_is_a_result(locks: fencepost.Locks) -> None:
     class Observable:
         subscribe = pytest.fail
+
+    class Cart(Observable):
+        pass
+
+    assert isinstance(locks.exclusive("a")(lambda: Cart())(), Cart)
+
+
+def test_an_observable_is_neither_stored_nor_released_as_done(once: Call, locks: fencepost.Locks) -> None:
+    class Observable:
+        subscribe = pipe = pytest.fail
 
     with pytest.raises(fencepost.Invalid, match="has not run; the key is free"):
         once("a", Observable)

@@ -30,11 +30,11 @@ fn two_builds_run_at_a_time_and_none_overtakes_a_benchmark() {
     let world = World::new();
     install(&world, "build.sh", "echo started; exec sleep 1000");
     install(&world, "benchmark.sh", "echo started; exec sleep 1000");
-    let mut builds = [start(&world, "./build.sh"), start(&world, "./build.sh")];
+    let mut builds = [start(&world, "-- ./build.sh"), start(&world, "-- ./build.sh")];
     builds.iter_mut().for_each(|build| assert_eq!(build.line(), "started"));
-    let mut benchmark = start(&world, "./benchmark.sh");
+    let mut benchmark = start(&world, "-- ./benchmark.sh");
     world.await_waiters("machine", 1);
-    let mut late_build = start(&world, "./build.sh");
+    let mut late_build = start(&world, "-- ./build.sh");
     world.await_waiters("machine", 2);
 
     builds.iter().for_each(|build| build.signal(Signal::KILL));

@@ -19,7 +19,6 @@ from fencepost._holds import Hold, holds_of, refuse_blocked_holder, refuse_deadl
 from fencepost._masking import masked
 from fencepost._options import Options
 from fencepost._transactions import TransactionGuard, refuse_atomic_block
-from fencepost._web_requests import AnsweredRequest
 from fencepost.errors import Error, Invalid, Lost, Unavailable, Unsupported
 
 logger = logging.getLogger("fencepost")
@@ -156,7 +155,7 @@ class BaseLease(Hold):
         """Raise, once, if the work under this lease has ended and its transaction has not."""
         if guard := self._transaction_guard:
             refusal = guard.refusal()
-            if refusal and self._is_in_use and guard.uncommitted() and AnsweredRequest.current():
+            if refusal and self._is_in_use and guard.uncommitted() and guard.answered_request():
                 return  # the release will wait for the commit
             self._transaction_guard = None
             if refusal:
@@ -164,8 +163,9 @@ class BaseLease(Hold):
 
     def _stays_until_commit(self) -> bool:
         """If it is too late to refuse this release, put it off until the transaction or the request ends."""
-        transactions = self._transaction_guard.uncommitted() if self._transaction_guard else ()
-        request = AnsweredRequest.current() if transactions and self._loss() is None else None
+        guard = self._transaction_guard
+        transactions = guard.uncommitted() if guard else ()
+        request = guard.answered_request() if guard and transactions and self._loss() is None else None
         if request is None:
             return False
 

@@ -24,6 +24,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 from fencepost import _atomic_blocks, _scoped_sessions
 from fencepost._callers import has_ended, is_current, pool_job, running
 from fencepost._imports import after_import
+from fencepost._web_requests import AnsweredRequest
 from fencepost.errors import Invalid
 
 _UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
@@ -62,8 +63,8 @@ def refuse_uncommitted_work(name: str) -> None:
     if any(work() for work in _works.get()):
         raise Invalid(
             f"{name!r} would store its result before the open transaction commits, so a retry could get the result "
-            "of work that was rolled back; its work has not run; use `transaction_once` here, or put `once` around "
-            f"the transaction; {_UNLESS_NO_ROWS}",
+            "of work that was rolled back; its work has not run; for your own rows, use `transaction_once` here, and "
+            f"for an outside effect, call `once` before the transaction; {_UNLESS_NO_ROWS}",
             lock=name,
         )
 
@@ -126,6 +127,10 @@ class TransactionGuard:
                 return [*sent, *(functools.partial(_is_in, *each) for each in held)]
         return []
 
+    def answered_request(self) -> AnsweredRequest | None:
+        """Return the request that ends or has taken the lock, if it is too late to refuse anything there."""
+        return AnsweredRequest.current() or AnsweredRequest.of(self._owner())
+
     def _remedy(self) -> str:
         sessions = [_session_of_writer(writer) for writer in self._open_writers()]
         if any(session and not session.in_transaction() for session in sessions):
@@ -163,10 +168,17 @@ class TransactionGuard:
         return self._owner if runner is self._owner() else ref(pool_job() or runner)
 
     def _open_writers(self) -> list[Any]:
-        return [each for each, worker in list(self._writers.items()) if each.is_active and _is_finished(worker())]
+        return [each for each, worker in list(self._writers.items()) if each.is_active and self._is_finished(worker())]
 
     def _changed_sessions(self) -> list[Any]:
-        return [each for each, use in list(self._uses.items()) if _is_finished(use.worker()) and use.has_changes(each)]
+        uses = list(self._uses.items())
+        return [each for each, use in uses if self._is_finished(use.worker()) and use.has_changes(each)]
+
+    def _is_finished(self, worker: Any) -> bool:
+        """Return False for a task or thread that was started under the lock and goes on in the background."""
+        if worker is None or is_current(worker) or has_ended(worker):
+            return True
+        return worker is self._owner() and AnsweredRequest.of(worker) is not None
 
 
 class _Use:
@@ -184,11 +196,6 @@ class _Use:
             if state.session is session and (state.pending or is_changed):
                 return True
         return any(state not in self.earlier_deletions for state in _deletions(session))
-
-
-def _is_finished(worker: Any) -> bool:
-    """Return False for a task or thread that was started under the lock and goes on in the background."""
-    return worker is None or is_current(worker) or has_ended(worker)
 
 
 def _is_in(session: Any, transaction: Any) -> bool:

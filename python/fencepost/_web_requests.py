@@ -27,6 +27,7 @@ from fencepost._tasks import awaited_by
 # In seconds. The usual request ends right after its commit, and we hear of that at once.
 _POLL_INTERVAL = 0.01
 _AFTER_ENDPOINT = ("starlette.background", "starlette.responses")
+_ENTERS_DEPENDENCY = ("anyio.", "fastapi.dependencies.")  # a plain `def`, and an `async def`
 
 
 class AnsweredRequest:
@@ -50,8 +51,15 @@ class AnsweredRequest:
             return None
         frames = [*stack(sys._getframe()), *(() if loop else reversed(_frames_of(task)))]
         holder = next(each for each in frames if _module(each).partition(".")[0] not in ("fencepost", "contextlib"))
-        is_late = any(_module(each) in _AFTER_ENDPOINT or _is_teardown(each) for each in frames)
-        return cls(task, frames) if is_late or _is_application(holder) else None
+        return cls(task, frames) if _is_after_endpoint(frames) or _is_application(holder) else None
+
+    @classmethod
+    def of(cls, runner: object) -> AnsweredRequest | None:
+        """Do the same for a task that is waiting, as one does for `asyncio.shield(lease.release())`."""
+        if not isinstance(runner, asyncio.Task):
+            return None
+        frames = _frames_of(runner)[::-1]
+        return cls(runner, frames) if _is_after_endpoint(frames) else None
 
     def is_running(self) -> bool:
         """Return whether the request has not ended."""
@@ -79,13 +87,19 @@ class AnsweredRequest:
 
 
 def is_held_by_blocking_dependency(frame: FrameType | None) -> bool:
-    """Return whether the lock that this frame is taking stays held across the `yield` of a plain `def` dependency."""
+    """Return whether the blocking lock that this frame is taking stays held across the `yield` of a dependency."""
     if frame is None or "anyio" not in sys.modules:  # a greenlet can begin with our own method
         return False
-    *frames, outermost = entering_frames(frame)
-    generators = list(filter(is_generator, frames))
-    is_dependency = bool(generators) and _module(outermost).startswith("anyio.")
+    frames = entering_frames(frame)
+    while is_generator(frames[-1]) and (outer := frames[-1].f_back) and _is_delegating(outer):
+        frames += entering_frames(outer)
+    generators = list(filter(is_generator, frames[:-1]))
+    is_dependency = bool(generators) and _module(frames[-1]).startswith(_ENTERS_DEPENDENCY)
     return is_dependency and all(_yields_under_lock(each.f_code.co_filename, each.f_lineno) for each in generators)
+
+
+def _is_delegating(frame: FrameType) -> bool:
+    return is_generator(frame) and "yield from" in linecache.getline(frame.f_code.co_filename, frame.f_lineno)
 
 
 @functools.lru_cache(256)
@@ -95,10 +109,16 @@ def _yields_under_lock(file: str, line: int) -> bool:
         nodes = list(ast.walk(ast.parse("".join(linecache.getlines(file)))))
     except SyntaxError:  # the file has changed
         return False
-    first_yield = min((each.lineno for each in nodes if isinstance(each, ast.Yield) and each.lineno >= line), default=0)
-    blocks = [each for each in nodes if isinstance(each, ast.With) and each.lineno <= line <= (each.end_lineno or 0)]
-    releases = [each.lineno for each in nodes if isinstance(each, ast.Attribute) and each.attr == "release"]
-    ends = [*releases, *(each.end_lineno or 0 for each in blocks)]
+    yields = [each.lineno for each in nodes if isinstance(each, (ast.Yield, ast.YieldFrom))]
+    first_yield = min((each for each in yields if each >= line), default=0)
+
+    # A later `with lease:` releases too, whereas a branch that raises never gets to the `yield`.
+    blocks = [each for each in nodes if isinstance(each, ast.With)]
+    blocks = [each for each in blocks if each.lineno <= line or isinstance(each.items[0].context_expr, ast.Name)]
+    branches = [each.body for each in nodes if isinstance(each, (ast.If, ast.ExceptHandler)) and each.lineno > line]
+    failing = {step.lineno for body in branches if isinstance(body[-1], ast.Raise) for step in body}
+    releases = {each.lineno for each in nodes if isinstance(each, ast.Attribute) and each.attr == "release"}
+    ends = [*(releases - failing), *(each.end_lineno or 0 for each in blocks)]
     return bool(first_yield) and not any(line <= end < first_yield for end in ends)
 
 
@@ -120,8 +140,11 @@ def _is_coroutine(frame: FrameType) -> bool:
     return bool(frame.f_code.co_flags & inspect.CO_COROUTINE)
 
 
-def _is_teardown(frame: FrameType) -> bool:
-    return frame.f_code.co_name == "__aexit__" and bool(frame.f_back and _module(frame.f_back).startswith("fastapi."))
+def _is_after_endpoint(frames: list[FrameType]) -> bool:
+    """The innermost frame comes first. Those of a waiting task have no `f_back`."""
+    exiting = (frames[at + 1] for at, each in enumerate(frames[:-1]) if each.f_code.co_name == "__aexit__")
+    is_teardown = any(_module(each).startswith("fastapi.") for each in exiting)
+    return is_teardown or any(_module(each) in _AFTER_ENDPOINT for each in frames)
 
 
 def _is_application(frame: FrameType) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import functools
 import inspect
@@ -174,15 +175,17 @@ class Lock(BaseLock[Lease]):
     def _refuse_dependency(self, frame: FrameType | None) -> None:
         if not (self._names and is_held_by_blocking_dependency(frame)):
             return
+        is_on_loop = asyncio._get_running_loop() is not None
         if self._options.wait is None or _native.seconds(self._options.wait) > 0:
-            harm = "its waiters would use up the server's threads, and leave none for the holder"
-        elif self._must_outlast_commit() and "sqlalchemy" in sys.modules:
+            blocked = "block the event loop" if is_on_loop else "use up the server's threads"
+            harm = f"its waiters would {blocked}, so that the holder could not finish"
+        elif not is_on_loop and self._must_outlast_commit() and "sqlalchemy" in sys.modules:
             harm = "it could end before the request's commit"
         else:
             return
         raise Invalid(
-            f"a dependency that is a plain `def` cannot hold {self._names[0]!r}, since {harm}; no lock is taken; "
-            "make it an `async def`, and write `async with locks.aio.lock(…): yield`",
+            f"a dependency cannot hold the blocking lock {self._names[0]!r}, since {harm}; no lock is taken; "
+            "use an `async def`, and write `async with locks.aio.lock(…): yield`",
             lock=self._names[0],
         )
 

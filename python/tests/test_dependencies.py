@@ -51,6 +51,13 @@ class Bank:
         finally:
             await lease.release()
 
+    async def shielded(self) -> AsyncIterator[None]:
+        lease = await self.locks.aio.lock("a").acquire()
+        try:
+            yield
+        finally:
+            await asyncio.shield(lease.release())  # in another task
+
     def total(self) -> Any:
         until(lambda: not self.locks.states())
         with self.engine.connect() as connection:
@@ -63,7 +70,7 @@ def bank(fencepost_store: MemoryStore, tmp_path: Path) -> Bank:
 
 
 @pytest.mark.parametrize("scope", ["request", "function"])
-@pytest.mark.parametrize("form", ["lock", "acquired"])
+@pytest.mark.parametrize("form", ["lock", "acquired", "shielded"])
 def test_a_dependency_keeps_its_lock_until_the_commit(bank: Bank, form: str, scope: Any) -> None:
     @bank.app.post("/")
     def deposit(
@@ -76,6 +83,19 @@ def test_a_dependency_keeps_its_lock_until_the_commit(bank: Bank, form: str, sco
         assert {response.status_code for response in threads.map(client.post, ["/"] * 12)} == {200}
         assert bank.total() == 12
     assert all(bank.held_at_commit)
+
+
+def test_a_release_in_another_task_waits_for_the_commit_of_an_async_endpoint(bank: Bank) -> None:
+    @bank.app.post("/")
+    async def deposit(
+        session: Annotated[Session, Depends(bank.session)], _lock: Annotated[None, Depends(bank.shielded)]
+    ) -> None:
+        session.get_one(Order, 42).total += 1
+
+    with TestClient(bank.app) as client:
+        assert client.post("/").status_code == 200
+        assert bank.total() == 1
+    assert bank.held_at_commit == [True]
 
 
 def test_a_lock_that_waits_for_a_commit_ends_with_its_request(bank: Bank, caplog: pytest.LogCaptureFixture) -> None:
@@ -150,6 +170,14 @@ def test_an_endpoint_is_still_refused_before_its_response(bank: Bank) -> None:
     assert bank.total() == 0
 
 
+def is_refused(client: TestClient, path: str) -> bool:
+    try:
+        assert client.post(f"/{path}").status_code == 200
+    except fencepost.Invalid as error:
+        return "`async def`, and write `async with locks.aio.lock" in str(error)
+    return False
+
+
 def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint(bank: Bank) -> None:
     locks = bank.locks
 
@@ -166,7 +194,36 @@ def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint
         with contextlib.contextmanager(block)():
             yield
 
+    def delegating() -> Iterator[None]:
+        yield from block()
+
+    def checking(order: int = 42) -> Iterator[None]:
+        lease = locks.lock("a").acquire()
+        if order != 42:
+            lease.release()
+            raise LookupError
+        yield
+        lease.release()
+
+    async def on_the_loop() -> AsyncIterator[None]:
+        with locks.lock("a", wait=5):
+            yield
+
+    async def on_the_loop_without_waiters() -> AsyncIterator[None]:
+        with locks.lock("a", wait=0):
+            yield
+
     def brief() -> Iterator[None]:
+        for _ in block():
+            pass
+        with locks.lock("a").acquire():
+            pass
+        lease = locks.lock("a").acquire()
+        with lease:
+            pass
+        yield
+
+    def also_brief() -> Iterator[None]:
         with locks.lock("a"):
             pass
         lease = locks.lock("a").acquire()
@@ -181,11 +238,12 @@ def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint
         with locks.lock("a", wait=0, in_transaction=True):
             yield
 
-    for dependency in (block, acquired, wrapped, brief, without_waiters):
+    refused = (block, acquired, wrapped, delegating, checking, on_the_loop)
+    allowed = (brief, also_brief, without_waiters, on_the_loop_without_waiters)
+    for dependency in (*refused, *allowed):
         bank.app.post(f"/{dependency.__name__}", dependencies=[Depends(dependency)])(lambda: None)
     with TestClient(bank.app) as client:
-        for path in ("/block", "/acquired", "/wrapped"):
-            with pytest.raises(fencepost.Invalid, match=r"`async def`, and write `async with locks.aio.lock"):
-                client.post(path)
-        assert [client.post(path).status_code for path in ("/brief", "/without_waiters")] == [200, 200]
+        assert [each.__name__ for each in (*refused, *allowed) if is_refused(client, each.__name__)] == [
+            each.__name__ for each in refused
+        ]
     assert not locks.states()

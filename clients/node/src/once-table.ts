@@ -26,7 +26,8 @@ export async function createOnceTable(db: Database | OpenTransaction, options: O
       () => {},
     );
   } catch (error) {
-    if (!hasCode(error, "invalid")) throw error;
+    // `migrate` and `fenceTable` take a URL, so whoever passes one here has no transaction in mind.
+    if (!hasCode(error, "invalid") || typeof db === "string") throw error;
     await (await lockTargetOf(db, "createOnceTable")).send(create);
   }
 }

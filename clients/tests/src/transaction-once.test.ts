@@ -121,6 +121,7 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
 
   it("node: transactionOnce works on PGlite, as in a test", async () => {
     await using lite = new PGlite();
+    await assert.rejects(createOnceTable("postgres://" as never), /needs the pool or database/);
     await createOnceTable(drizzle(lite));
     for (const result of [1, 2]) {
       assert.equal(await drizzle(lite).transaction((tx) => transactionOnce(tx, "a", () => result)), 1);

@@ -15,9 +15,10 @@ def test_the_example_of_a_primitive_runs_without_warnings(primitive: str) -> Non
     assert python(PRIMITIVES[primitive]).stderr == ""
 
 
-def test_the_example_of_the_readme_gets_a_fence(tmp_path: Path) -> None:
-    program = examples("../README.md")[0][1].replace("/var/tmp", str(tmp_path))
-    assert python(program).stdout == "holding orders/42 with fence 1\n"
+@pytest.mark.parametrize("page", ["../README.md", "languages/python.md"])
+def test_the_first_example_gets_a_fence(tmp_path: Path, page: str) -> None:
+    result = python(examples(page)[0][1].replace("/var/tmp", str(tmp_path)))
+    assert result.stdout + result.stderr == "holding orders/42 with fence 1\n"
 
 
 def test_a_loss_rolls_back_the_transaction_inside_a_lock() -> None:

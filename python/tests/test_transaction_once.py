@@ -18,7 +18,8 @@ import pytest
 import sqlalchemy as sa
 from conftest import recipe, run, until
 from django.core.management import call_command
-from django.db import transaction
+from django.db import migrations, models, transaction
+from django.db.migrations.state import ProjectState
 from once_callers import ASYNC, BLOCKING, Caller, Rollback, async_transaction, transact
 from shops import Shop
 from sqlalchemy.orm import DeclarativeBase, Mapped, Session, mapped_column
@@ -42,6 +43,12 @@ class Base(DeclarativeBase):
 class Entry(Base):
     __tablename__ = "ledger"
     entry: Mapped[int] = mapped_column(primary_key=True, autoincrement=False)
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id: Mapped[int] = mapped_column(primary_key=True)
+    total: Mapped[int]
 
 
 def entries(other: Any) -> str:
@@ -253,11 +260,26 @@ def test_hosts_can_create_the_table_together_and_old_keys_leave_it(bank: str, ot
         assert not other.execute("""SELECT FROM "Own-Keys" WHERE key = 'old'""").fetchall()
 
 
-def test_the_recipe_of_the_manual(bank: str, other: Any) -> None:
-    other.execute("CREATE TABLE orders (id serial, total int)")
-    names = {"connection": other, "account": 7, "sent_key": "a", "total": 30}
-    assert [run(recipe("Run work once in a transaction"), **names)["order_id"] for _ in range(2)] == [1, 1]
-    assert other.execute("SELECT total FROM orders").fetchall() == [(30,)]
+@pytest.mark.parametrize(
+    "title", ["Run work once in a transaction", "Place an order with Django", "Place an order with SQLAlchemy"]
+)
+def test_the_recipes_of_the_manual(bank: str, other: Any, title: str) -> None:
+    other.execute("DROP TABLE IF EXISTS orders, fencepost_requests; CREATE TABLE orders (id serial, total int)")
+    shop = Shop(bank)
+    names = {"connection": other, "Session": Session, "engine": shop.engine, "transaction": transaction, "Order": Order}
+
+    def place(account: int) -> Any:
+        return run(recipe(title), account=account, sent_key="a", total=30, **names)["order_id"]
+
+    with shop.django():
+        if "Django" in title:
+            fencepost.django.create_once_table()
+            state = ProjectState()
+            fields: Any = [("id", models.AutoField(primary_key=True)), ("total", models.IntegerField())]
+            migrations.CreateModel("Order", fields, {"db_table": "orders"}).state_forwards("shop", state)
+            names["Order"] = state.apps.get_model("shop.Order")
+        assert [place(7), place(7), place(8)] == [1, 1, 2]
+    assert other.execute("SELECT total FROM orders").fetchall() == [(30,), (30,)]
 
 
 @pytest.mark.quick

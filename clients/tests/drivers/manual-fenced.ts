@@ -1,9 +1,13 @@
-// What the fenced writes of the manual for Node take for granted. scripts/testing/test-clients appends the first
-// example to a copy of this file for each library. The argument is a store.
+// What the database writes of the manual for Node take for granted. scripts/testing/test-clients appends a recipe
+// to a copy of this file for each library. The argument is a store.
 
 import { readFileSync } from "node:fs";
+import { text } from "node:stream/consumers";
 import { sql as fragment } from "drizzle-orm";
 import { bigint, integer, pgTable } from "drizzle-orm/pg-core";
+import { transactionLock } from "fencepost";
+
+export { transactionLock };
 
 export type Shop = { orders: { id: number; total: number } };
 
@@ -20,4 +24,10 @@ export async function reprice(total: number): Promise<number> {
   const { now } = Date;
   Date.now = () => now() + blockedMs;
   return price;
+}
+
+/** Returns when the standard input ends. */
+export async function book(_transaction: unknown, room: number): Promise<void> {
+  console.log(`booking ${room}`);
+  await text(process.stdin);
 }

@@ -26,11 +26,10 @@ describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
     await output("npm", "install", "--offline", ...readdirSync("packed").map((file) => resolve("packed", file)));
   });
 
-  it("package: the manual's first example takes a lock and exits, without any other program", async (test) => {
-    const { url } = await new Servers(test).redis();
-    const example = write("first.mjs", readFileSync("first-example.mjs", "utf8").replace("redis://10.0.0.5", url));
+  it("package: the manual's first example takes a lock and exits, without any other program", async () => {
+    const example = write("first.mjs", readFileSync("first-example.mjs", "utf8"));
     const { stdout, stderr } = await run(process.execPath, [example], { cwd, env: { PATH: "/nowhere" } });
-    assert.match(stdout + stderr, /^holding orders\/1001 with fence \d+n\n$/);
+    assert.match(stdout + stderr, /^holding orders\/42 with fence \d+\n$/);
   });
 
   it("package: both have the program's version, and no scripts", async () => {

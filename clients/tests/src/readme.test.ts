@@ -1,4 +1,5 @@
-// The README's programs for Node and Java, as they are printed. scripts/testing/test-clients has saved them.
+// The README's programs for Node and Java, and the first of Java's page, as they are printed.
+// scripts/testing/test-clients has saved them.
 
 import assert from "node:assert/strict";
 import { readdirSync } from "node:fs";
@@ -12,8 +13,10 @@ it("node: the README's program takes a lock without a server or a warning", asyn
   assert.match(stdout + stderr, PRINTED);
 });
 
-it("java: the README's program takes a lock without a server or a warning", async () => {
-  const platformJar = `platform/${readdirSync("platform").find((file) => file.endsWith(".jar"))}`;
-  const { stdout, stderr } = await run("java", ["-cp", `lib/*:${platformJar}`, "Shop.java"]);
-  assert.match(stdout + stderr, PRINTED);
-});
+for (const [page, file] of Object.entries({ README: "Shop.java", manual: "FirstExample.java" })) {
+  it(`java: the ${page}'s program takes a lock without a server or a warning`, async () => {
+    const platformJar = `platform/${readdirSync("platform").find((file) => file.endsWith(".jar"))}`;
+    const { stdout, stderr } = await run("java", ["-cp", `lib/*:${platformJar}`, file]);
+    assert.match(stdout + stderr, PRINTED);
+  });
+}

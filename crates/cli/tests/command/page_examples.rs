@@ -74,6 +74,8 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("scripts/packaging/pack-", "scripts/testing/test-clients packs the clients"),
     ("npm install ./fencepost", "scripts/testing/test-clients installs the packed files"),
     ("new Fencepost(", CLIENTS),
+    ("Fencepost.open(", CLIENTS),
+    ("transactionOnce(", CLIENTS),
     ("await transactionLock(", CLIENTS),
     ("model Order {", "scripts/testing/test-clients gives Prisma this model"),
     ("function adapterFor(", "scripts/testing/test-clients runs the shared cases with this adapter"),

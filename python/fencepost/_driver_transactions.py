@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
 from collections.abc import Sequence
@@ -10,6 +11,7 @@ from typing import Any
 from fencepost import _drivers
 from fencepost._advisory import Request, Statement
 from fencepost._tables import postgres_text
+from fencepost._tasks import until_ended
 from fencepost._transaction_once import Rows, Transaction, outside_transaction
 
 
@@ -45,7 +47,17 @@ class DriverTransaction(Transaction):
 
     async def release(self, statement: Statement | None = None) -> Rows:
         """See `Transaction`. The statement comes last, since psycopg2 returns only the rows of that one."""
-        return await self._send(Statement(f"RELEASE {self._savepoint}"), *filter(None, [statement]))
+
+        async def release() -> Rows:
+            rows = await self._send(Statement(f"RELEASE {self._savepoint}"), *filter(None, [statement]))
+            if rows:  # the result is stored, and a rollback could only abort the caller's transaction
+                self._savepoint = None
+            return rows
+
+        if not self.is_async:
+            return await release()
+        await until_ended(releasing := asyncio.ensure_future(release()))  # or we would not know whether it is released
+        return releasing.result()
 
     async def roll_back(self) -> None:
         """See `Transaction`."""

@@ -120,6 +120,7 @@ final class KeptLocks {
      * limit only if this thread keeps a lock with a later name.
      */
     <L> L take(List<String> names, Options options, Taking<L> taking) throws InterruptedException {
+        releaseAfterEnd();
         List<String> mine = kept.get() == null
                 ? List.of()
                 : kept.get().stream().flatMap(hold -> hold.locks.names().stream()).toList();
@@ -139,6 +140,15 @@ final class KeptLocks {
             throw new BusyException(busy.lock() + " is still held after 10 s, which may be a deadlock, because this "
                     + "thread keeps " + later + " until Spring's transaction ends; take a transaction's locks in the "
                     + "order of their names, or together with several", busy.lock(), busy.holder().orElse(null));
+        }
+    }
+
+    /** A callback such as afterCommit can run before our release. A refusal there would fail committed work. */
+    private void releaseAfterEnd() {
+        for (Hold hold : kept.get() == null ? List.<Hold>of() : List.copyOf(kept.get())) {
+            if (hold.isCompleting && Spring.find().hasTransactionEnded()) {
+                hold.releaseIfKept();
+            }
         }
     }
 }

@@ -19,6 +19,8 @@ def dialect_of(connection: Any) -> str:
             return "postgresql"
         if hasattr(connection, "server_status"):
             return "mysql"
+    if hasattr(connection, "fetchone"):  # `fenced` gives its block a cursor
+        raise Unsupported("the call needs a connection, but got a cursor; pass `cursor.connection`")
     raise Unsupported(
         f"a {type(connection).__name__} is not a blocking connection of psycopg, psycopg2 or PyMySQL; "
         "use other drivers through `fencepost.sqlalchemy` or `fencepost.django`"

@@ -290,3 +290,8 @@ def test_keep_for_has_the_limits_of_once(keep_for: float | str) -> None:
         fencepost.sqlalchemy.create_once_table(session)
         with pytest.raises(fencepost.Invalid, match="between 10 ms and 365 days"):
             fencepost.sqlalchemy.transaction_once(session, "k", lambda: 1, keep_for=keep_for)
+
+
+def test_a_cursor_is_refused_with_the_line_to_write(other: Any) -> None:
+    with pytest.raises(fencepost.Unsupported, match=r"pass `cursor\.connection`"):
+        sql.transaction_once(other.cursor(), "k", lambda: pytest.fail("the work has run"))

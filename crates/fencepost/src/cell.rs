@@ -325,7 +325,8 @@ impl<T: Serialize + DeserializeOwned + Send> CompareAndSet for Cell<T> {
     }
 }
 
-/// A buffer that fails at the limit of a cell, so that a huge value is never converted whole.
+/// A buffer that fails at the limit of a cell, so that a huge value is never converted whole. Once it is full,
+/// it takes no more bytes, which `write_all` reports as an error.
 struct Limited(Vec<u8>);
 
 impl io::Write for Limited {

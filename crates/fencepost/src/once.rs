@@ -228,7 +228,8 @@ impl<P: Purpose> Once<P> {
     /// Allows the call inside the work of a fenced transaction or of `transaction_once`.
     ///
     /// It is refused there by default, because the stored result would outlast a rollback. So allow it only for work
-    /// that writes nothing in that transaction. [`spawn`](Once::spawn) needs no permission, since its work cannot.
+    /// that writes nothing in that transaction. [`spawn`](Once::spawn) doesn't need this, since its work cannot borrow
+    /// the transaction.
     pub fn in_transaction(mut self) -> Self {
         self.in_transaction = true;
         self

@@ -89,7 +89,7 @@ pub(crate) struct Failed {
 /// What the guardian remembers from one listing to the next.
 pub(crate) struct Background {
     pub(crate) look_at: Moment,
-    /// The last kind that keeps the lock.
+    /// The guardian waits for processes of this kind, and of those that [`Kind`] lists before it.
     awaited: Kind,
     idle_since: Option<Moment>,
     /// The guardian learns only the exit codes of its own children, and a parent answers for the other processes.
@@ -164,7 +164,7 @@ mod tests {
         let with_work = format!("{all} tar");
         let idle_for = ["gpg-agent", &with_work, all, "", all, all, "ssh-agent"].map(|names| {
             let processes = names.split_whitespace().map(|name| (getpid(), name.to_owned()));
-            background.observe(&Programs::of(kinds::sort(processes.collect())), background.look_at)
+            background.observe(&Programs::of(kinds::classify(processes.collect())), background.look_at)
         });
         assert_eq!(idle_for, [None, None, None, None, None, Some(LOOK_SOON), Some(2 * LOOK_SOON)]);
     }

@@ -45,7 +45,7 @@ pub(crate) struct Leftover {
 }
 
 /// Finds the kind of each process, given its id and its program. Leaves out those that are gone.
-pub(crate) fn sort(processes: Vec<(Pid, String)>) -> Vec<Leftover> {
+pub(crate) fn classify(processes: Vec<(Pid, String)>) -> Vec<Leftover> {
     let mut all = Vec::from_iter(processes.into_iter().filter_map(|(pid, program)| Leftover::of(pid, program)));
     if !all.iter().any(Leftover::is_daemon) {
         return all;

@@ -61,7 +61,7 @@ impl fmt::Display for Refusal {
         f.write_str(match self {
             Refusal::InProgress => "another transaction is doing this work now; try again later",
             Refusal::OtherPayload => "another request has used this key; use a new key for a new request",
-            Refusal::ResultNotKept => "this work is done, but its result could not be stored; it is not done again",
+            Refusal::ResultNotKept => "this work is done, but its result was not stored; look it up in your data",
         })
     }
 }

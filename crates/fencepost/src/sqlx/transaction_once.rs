@@ -257,7 +257,8 @@ impl Call {
         serde_json::from_slice(stored).map_err(|_| {
             let key = self.key.masked();
             Error::Invalid(format!(
-                "the work of {key} is done, but its stored result has another type than this call's"
+                "the work of {key} is done, but its stored result is not of the type that this call returns; ask for \
+                 the type that the first call had"
             ))
         })
     }

@@ -69,6 +69,7 @@ impl Host<'_> {
                 Ok(due) => return due,
                 Err(error) => error,
             };
+            // A timer returns a refusal only if it has never accepted the job.
             if is_refusal(&error) {
                 self.refused.send_modify(|refused| _ = refused.insert(entry.launch.name.clone()));
             }

@@ -114,6 +114,6 @@ impl Guardian<'_> {
     fn leftovers(&mut self) -> Vec<Leftover> {
         let mut processes = self.tree.programs();
         processes.retain(|(pid, _)| Some(*pid) != self.tripwire.shell());
-        kinds::sort(processes)
+        kinds::classify(processes)
     }
 }

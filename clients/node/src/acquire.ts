@@ -1,12 +1,14 @@
-// Waits for a lease. The service does the waiting, within one long request, and `waitFor` repeats that request after a
+// Waits for a lease. The service does the waiting, within one long request, which `Wait` repeats after a
 // failure. An abort cancels the request, whose reply still tells whether the lock was granted.
 
-import { type Activities, forwardAbort, Stop } from "./activities.js";
+import { type Activities, type Activity, forwardAbort, Stop } from "./activities.js";
 import type { Endpoint } from "./endpoint.js";
 import { FencepostError, LeaseLostError, messageOf, UnavailableError, warn } from "./errors.js";
+import { RenewedLease } from "./lease.js";
 import { toSpan } from "./options.js";
-import { decideRetry, type Failure } from "./retry.js";
+import { decideRetry, type Failure, type Retry } from "./retry.js";
 import { backOff } from "./stopwatch.js";
+import type { StoreClock } from "./store-clock.js";
 import { type Reply, TIMEOUT_MS } from "./transport.js";
 
 /** The longest wait of one request, and so the longest time that a dead connection goes unnoticed. */
@@ -27,41 +29,24 @@ export interface Extras {
 }
 
 /** A request for a lease, and what to do with its reply. */
-export interface Acquisition<T> extends Extras {
+export interface Acquisition<T> {
   activities: Activities;
   endpoint: Endpoint;
   operation: "take" | "campaign" | "begin";
-  fields: object;
-  /** Turns the reply into the result, and starts the lease if there is one. */
-  accept(reply: Reply): Promise<T>;
-  /** Releases a result that the caller no longer awaits. */
-  discard(result: T): Promise<unknown> | undefined;
+  /** Each attempt sets `wait`. */
+  fields: Record<string, unknown>;
+  waitMs: number;
+  extras: Extras;
+  /** Turns the reply into the result. If that is a lease, the wait starts it. */
+  accept(reply: Reply): T;
 }
 
 /** Waits for a lease. An abort rejects at once; the client then releases a late grant in the background. */
-export function acquire<T>(acquisition: Acquisition<T>, waitMs = Infinity, callerSignal?: AbortSignal): Promise<T> {
+export function acquire<T>(acquisition: Acquisition<T>, signal: AbortSignal | undefined): Promise<T> {
   return new Promise((resolve, reject) => {
-    callerSignal?.throwIfAborted();
+    signal?.throwIfAborted();
     acquisition.activities.checkOpen();
-    const stop = new Stop();
-    const abort = (reason: unknown) => {
-      reject(reason);
-      stop.abort(reason);
-    };
-    const unlist = acquisition.activities.add({ stop: abort });
-    const unlink = callerSignal && forwardAbort([callerSignal], { abort });
-    const finish = async () => {
-      try {
-        const result = await waitFor(acquisition, waitMs, stop);
-        if (stop.isStopped) await acquisition.discard(result);
-        else resolve(result);
-      } catch (error) {
-        reject(error);
-      }
-      unlink?.();
-      unlist();
-    };
-    void finish();
+    void new Wait(acquisition, reject).run(resolve, signal);
   });
 }
 
@@ -70,57 +55,116 @@ export function isLateGrant(error: unknown): boolean {
   return error instanceof UnavailableError && error.cause instanceof LeaseLostError;
 }
 
-/** Repeats the request for as long as `decideRetry` says. */
-async function waitFor<T>(acquisition: Acquisition<T>, waitMs: number, stop: Stop): Promise<T> {
-  const { endpoint, operation } = acquisition;
-  const { transport } = endpoint;
-  const hasTimeout = waitMs !== Infinity;
-  const { clock } = endpoint.service;
-  const now = () => performance.now() + (clock?.skippedMs ?? 0);
-  const deadline = now() + waitMs;
-  let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
-  const remainingMs = () => Math.max(0, Math.min(deadline - now(), waitMs - pausedMs));
-  let wasQueued = false;
-  let outage = { failures: 0, pauses: 0 };
+/** One call's requests. It can outlast the call, whose promise `onStop` rejects. */
+class Wait<T> implements Activity {
+  readonly #acquisition: Acquisition<T>;
+  readonly #reject: (reason: unknown) => void;
+  readonly #stop = new Stop();
+  readonly #clock: StoreClock | undefined;
+  readonly #deadline: number;
+  /** When the latest request began, and how long it could wait. */
+  #askedAt: number;
+  #leftMs: number;
+  /** It ends the wait even in a test that has stopped the clocks. */
+  #pausedMs = 0;
+  #wasQueued = false;
+  /** These two count since the call was last queued. */
+  #failures = 0;
+  #pauses = 0;
 
-  for (let leftMs = waitMs; ; leftMs = Math.max(remainingMs(), Math.min(waitMs, MIN_WAIT_MS))) {
-    const began = now();
-    try {
-      return await acquisition.accept(await request(acquisition, Math.min(leftMs, MAX_WAIT_MS), stop));
-    } catch (error) {
-      if (stop.isStopped || !(error instanceof FencepostError)) throw error;
-      const failure: Failure = {
-        code: error.code,
-        hasWaited: now() - began >= WAITED_MS,
-        hadLongestWait: leftMs >= MAX_WAIT_MS && !acquisition.names,
-        isLateGrant: isLateGrant(error),
-      };
-      wasQueued ||= failure.hasWaited && transport.hasConnected;
-      outage.failures++;
-
-      const retry = decideRetry(failure, {
-        hasTimeout,
-        hasTimeLeft: remainingMs() > 0,
-        triesOnce: waitMs === 0 && !acquisition.isOvertime,
-        isCandidate: operation === "campaign",
-        hasUntriedService: outage.failures < endpoint.servicesToTry(error),
-        hasConnected: transport.hasConnected,
-        hasFoundService: transport.hasReplied || wasQueued,
-      });
-      if (retry === "give_up") throw error;
-      // A call with a wait timeout reports a lasting outage by its error.
-      const hasWaitedForStore = retry === "rejoin" && error.code === "unavailable";
-      const isFirstPause = retry === "pause" && outage.pauses === 0;
-      if (!hasTimeout && (hasWaitedForStore || isFirstPause))
-        warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
-      if (retry === "rejoin") outage = { failures: 0, pauses: 0 };
-      if (retry === "pause") pausedMs += await backOff(outage.pauses++, remainingMs(), stop.signal);
-    }
+  constructor(acquisition: Acquisition<T>, reject: (reason: unknown) => void) {
+    this.#acquisition = acquisition;
+    this.#reject = reject;
+    this.#clock = acquisition.endpoint.service.clock;
+    this.#askedAt = this.#now();
+    this.#leftMs = acquisition.waitMs;
+    this.#deadline = this.#askedAt + acquisition.waitMs;
   }
-}
 
-function request(acquisition: Acquisition<unknown>, waitMs: number, stop: Stop): Promise<Reply> {
-  const { endpoint, operation, extraTimeMs = 0 } = acquisition;
-  const fields = { wait: toSpan(waitMs), ...acquisition.fields };
-  return endpoint.post(operation, fields, { timeoutMs: waitMs + extraTimeMs + TIMEOUT_MS, stop, needsProtocol: true });
+  onStop(reason: unknown): void {
+    this.#reject(reason);
+    this.#stop.abort(reason);
+  }
+
+  async run(resolve: (result: T) => void, signal: AbortSignal | undefined): Promise<void> {
+    const { activities, accept } = this.#acquisition;
+    const id = activities.add(this);
+    const unlink = signal && forwardAbort([signal], { abort: this.onStop.bind(this) });
+    for (;;) {
+      try {
+        const result = accept(await this.#request());
+        const lease = result instanceof RenewedLease ? result : undefined;
+        const starting = lease?.start(activities);
+        if (starting) await starting;
+        if (this.#stop.isStopped) await lease?.release();
+        else resolve(result);
+        break;
+      } catch (error) {
+        if (await this.#prepareRetry(error)) continue;
+        this.#reject(error);
+        break;
+      }
+    }
+    unlink?.();
+    activities.remove(id);
+  }
+
+  #request(): Promise<Reply> {
+    const { endpoint, operation, fields, extras } = this.#acquisition;
+    const waitMs = Math.min(this.#leftMs, MAX_WAIT_MS);
+    const timeoutMs = waitMs + (extras.extraTimeMs ?? 0) + TIMEOUT_MS;
+    fields.wait = toSpan(waitMs);
+    return endpoint.post(operation, fields, { timeoutMs, stop: this.#stop, needsProtocol: true });
+  }
+
+  /** Follows `decideRetry`, and returns whether to ask again. */
+  async #prepareRetry(error: unknown): Promise<boolean> {
+    if (this.#stop.isStopped || !(error instanceof FencepostError)) return false;
+    const { endpoint, waitMs } = this.#acquisition;
+    const retry = this.#decide(error);
+    if (retry === "give_up") return false;
+
+    // A call with a wait timeout reports a lasting outage by its error.
+    const hasWaitedForStore = retry === "rejoin" && error.code === "unavailable";
+    const isFirstPause = retry === "pause" && this.#pauses === 0;
+    if (waitMs === Infinity && (hasWaitedForStore || isFirstPause))
+      warn(`the wait for ${endpoint.name} goes on: ${messageOf(error)}`);
+    if (retry === "rejoin") this.#failures = this.#pauses = 0;
+    if (retry === "pause") this.#pausedMs += await backOff(this.#pauses++, this.#remainingMs(), this.#stop.signal);
+
+    this.#askedAt = this.#now();
+    this.#leftMs = Math.max(this.#remainingMs(), Math.min(waitMs, MIN_WAIT_MS));
+    return true;
+  }
+
+  #decide(error: FencepostError): Retry {
+    const { endpoint, operation, waitMs, extras } = this.#acquisition;
+    const { transport } = endpoint;
+    const failure: Failure = {
+      code: error.code,
+      hasWaited: this.#now() - this.#askedAt >= WAITED_MS,
+      hadLongestWait: this.#leftMs >= MAX_WAIT_MS && !extras.names,
+      isLateGrant: isLateGrant(error),
+    };
+    this.#wasQueued ||= failure.hasWaited && transport.hasConnected;
+    this.#failures++;
+
+    return decideRetry(failure, {
+      hasTimeout: waitMs !== Infinity,
+      hasTimeLeft: this.#remainingMs() > 0,
+      triesOnce: waitMs === 0 && !extras.isOvertime,
+      isCandidate: operation === "campaign",
+      hasUntriedService: this.#failures < endpoint.servicesToTry(error),
+      hasConnected: transport.hasConnected,
+      hasFoundService: transport.hasReplied || this.#wasQueued,
+    });
+  }
+
+  #remainingMs(): number {
+    return Math.max(0, Math.min(this.#deadline - this.#now(), this.#acquisition.waitMs - this.#pausedMs));
+  }
+
+  #now(): number {
+    return performance.now() + (this.#clock?.skippedMs ?? 0);
+  }
 }

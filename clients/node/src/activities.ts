@@ -13,13 +13,13 @@ export interface Call {
 /** What `close` does with a call or a lease. */
 export interface Activity {
   /** Called by each call of `close`. The client stays open until the first call's promise, if any, is fulfilled. */
-  drain?(reason: FencepostError): Promise<void> | undefined;
+  onDrain?(reason: FencepostError): Promise<void> | undefined;
   /** Called when the client begins to refuse calls. */
-  stop?(reason: FencepostError): void;
+  onStop?(reason: FencepostError): void;
   /** Called if it has not ended when `close` stops waiting. */
-  abandon?(): void;
+  onAbandon?(): void;
   /** Called when a test has moved the store's time or ended a lease. */
-  renew?(): Promise<void>;
+  onStoreChange?(): Promise<void>;
 }
 
 /** Like an `AbortController` with one listener, which is far cheaper to create. */
@@ -55,13 +55,14 @@ export class Activities {
     if (this.#isClosed) throw closed();
   }
 
-  /** Lists an activity until the returned function is called. */
-  add(activity: Activity): () => void {
-    const id = this.#open.add(activity);
-    return () => {
-      this.#open.delete(id);
-      if (this.#open.size === 0) this.#onIdle?.();
-    };
+  /** Lists an activity, and returns its id for `remove`. */
+  add(activity: Activity): number {
+    return this.#open.add(activity);
+  }
+
+  remove(id: number): void {
+    this.#open.delete(id);
+    if (this.#open.size === 0) this.#onIdle?.();
   }
 
   /** Lists a call. Its signal aborts with `signal`, and as soon as `close` begins. */
@@ -70,20 +71,21 @@ export class Activities {
     const either = new AbortController();
     const unlink = forwardAbort([signal], either);
     const abort = (reason: FencepostError) => void either.abort(reason);
-    const remove = this.add({ drain: abort, stop: abort });
+    const id = this.add({ onDrain: abort, onStop: abort });
     const end = () => {
       unlink();
-      remove();
+      this.remove(id);
     };
     return { signal: either.signal, end };
   }
 
   /** Renews all leases at once, so that their holders know of any loss. */
-  readonly renewAll = (): Promise<unknown> => Promise.all(this.#open.values().map((activity) => activity.renew?.()));
+  readonly renewAll = (): Promise<unknown> =>
+    Promise.all(this.#open.values().map((activity) => activity.onStoreChange?.()));
 
   /** Tells the activities that `close` is being called. Returns what it has to wait for while the client is open. */
   drain(reason = closed()): Promise<void>[] {
-    return this.#open.values().flatMap((activity) => activity.drain?.(reason) ?? []);
+    return this.#open.values().flatMap((activity) => activity.onDrain?.(reason) ?? []);
   }
 
   /** Stops all activities, and waits for their end. Returns whether they have all ended. */
@@ -93,7 +95,7 @@ export class Activities {
     if (draining.length > 0) await Promise.all(draining);
 
     this.#isClosed = true;
-    for (const activity of this.#open.values()) activity.stop?.(reason);
+    for (const activity of this.#open.values()) activity.onStop?.(reason);
     if (this.#open.size === 0) return true;
     const { promise, resolve } = Promise.withResolvers<void>();
     this.#onIdle = resolve;
@@ -101,7 +103,7 @@ export class Activities {
     await promise;
     clearTimeout(timer);
     const unfinished = this.#open.values();
-    for (const activity of unfinished) activity.abandon?.();
+    for (const activity of unfinished) activity.onAbandon?.();
     return unfinished.length === 0;
   }
 }

@@ -46,8 +46,8 @@ export class Alarm {
     this.#dueAt = Math.max(Math.floor((now + delayMs + 1) / gridMs) * gridMs, now + 1);
     this.#place = Alarm.#heap.push(this) - 1;
     this.#settle();
-    if (purpose === "lease" && Alarm.#leases++ === 0) Alarm.#keepProcessAlive();
     if (this.#dueAt < Alarm.#timerAt) Alarm.#setTimer(now);
+    if (purpose === "lease" && Alarm.#leases++ === 0) Alarm.#keepProcessAlive();
   }
 
   cancel(): void {
@@ -94,11 +94,20 @@ export class Alarm {
     return before;
   }
 
-  /** It uses the global timers, so that a lease which a test leaves behind under fake ones does not hang the test run. */
+  /** Under fake timers it uses those, so that a lease which a test leaves behind does not hang the test run. */
   static #keepProcessAlive(): void {
+    if (setTimeout === realSetTimeout) {
+      Alarm.#letProcessExit = Alarm.#unrefTimer;
+      Alarm.#timer?.ref();
+      return;
+    }
     const timer = inSharedContext(() => setTimeout(Alarm.#keepProcessAlive, MAX_TIMER_MS));
     const clear = clearTimeout;
     Alarm.#letProcessExit = () => clear(timer);
+  }
+
+  static #unrefTimer(): void {
+    Alarm.#timer?.unref();
   }
 
   static #setTimer(now: number): void {
@@ -107,7 +116,8 @@ export class Alarm {
     Alarm.#timerAt = first ? Math.min(first.#dueAt, now + CHECK_MS) : Infinity;
     const delayMs = Math.max(1, Math.ceil(Alarm.#timerAt - now));
     Alarm.#timer = first && inSharedContext(() => realSetTimeout(Alarm.#ringAllDue, delayMs));
-    Alarm.#timer?.unref();
+    const keepsAlive = Alarm.#leases > 0 && Alarm.#letProcessExit === Alarm.#unrefTimer;
+    if (!keepsAlive) Alarm.#unrefTimer();
   }
 
   static #ringAllDue(): void {

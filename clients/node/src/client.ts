@@ -161,9 +161,13 @@ export class Fencepost implements AsyncDisposable {
    * @throws BusyError if somebody else still holds the lock after `waitMs`.
    */
   lock(name: string, options?: LockOptions): Promise<Lease>;
-  async lock(name: string, options?: LockOptions, work?: unknown): Promise<Lease> {
-    refuseWork("lock", "call withLock instead", options, work);
-    return await this.#lock(name, optionsOf(options));
+  lock(name: string, options?: LockOptions, work?: unknown): Promise<Lease> {
+    try {
+      refuseWork("lock", "call withLock instead", options, work);
+      return this.#lock(name, optionsOf(options));
+    } catch (error) {
+      return Promise.reject(error);
+    }
   }
 
   /** The same call with default options. */
@@ -336,10 +340,10 @@ export class Fencepost implements AsyncDisposable {
   async #lockAll(names: readonly string[], options: SeveralOptions): Promise<{ lease: RenewedLease; parts: Part[] }> {
     const endpoint = new Endpoint(this.#transport, "leases", describeLocks(names));
     let parts: Part[] = [];
-    const accept = async (reply: Reply) => {
+    const accept = (reply: Reply) => {
       parts = parseParts(reply);
       const leases = parts.map(({ identity }) => identity);
-      return await this.#leasing.start(endpoint, (parts[0] as Part).grant, "release", { leases }, parts);
+      return this.#leasing.newLease(endpoint, (parts[0] as Part).grant, "release", { leases }, parts);
     };
     const extraTimeMs = (names.length - 1) * EXTRA_MS_FOR_EACH_LOCK;
     const lease = await this.#leasing.acquire(endpoint, "take", options, accept, { extraTimeMs, names });
@@ -348,21 +352,21 @@ export class Fencepost implements AsyncDisposable {
 
   #lock(name: string, options: LockOptions, extras?: Extras): Promise<RenewedLease> {
     const endpoint = new Endpoint(this.#transport, "locks", name);
-    const hold = (reply: Reply) => this.#leasing.hold(endpoint, reply, "release");
-    const holdShared = async (reply: Reply) => {
-      const lease = await hold(reply);
-      SHARED_LEASES.add(lease);
+    const isShared = options.shared || options.of;
+    const accept = (reply: Reply) => {
+      const lease = this.#leasing.leaseOf(endpoint, reply, "release");
+      if (isShared) SHARED_LEASES.add(lease);
       return lease;
     };
-    return this.#leasing.acquire(endpoint, "take", options, options.shared || options.of ? holdShared : hold, extras);
+    return this.#leasing.acquire(endpoint, "take", options, accept, extras);
   }
 
   async #campaign(name: string, options: CampaignOptions): Promise<RenewedLease & Leadership> {
     const endpoint = new Endpoint(this.#transport, "elections", name);
     endpoint.service.meter?.enter(name);
-    return this.#leasing.acquire(endpoint, "campaign", options, async (reply) => {
+    return this.#leasing.acquire(endpoint, "campaign", options, (reply) => {
       const term = String(reply.body.term_str);
-      const lease = await this.#leasing.hold(endpoint, reply, "resign", { term, word: options.value ?? "" });
+      const lease = this.#leasing.leaseOf(endpoint, reply, "resign", { term, word: options.value ?? "" });
       return Object.assign(lease, { term: BigInt(term) });
     });
   }

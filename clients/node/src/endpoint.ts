@@ -1,6 +1,6 @@
 import { FencepostError, failure, hasCode, invalidName, messageOf, UnavailableError } from "./errors.js";
 import type { Service } from "./service.js";
-import { hasTimedOut, isLongerThan, type Reply, type Request, type Transport } from "./transport.js";
+import { hasTimedOut, isLongerThan, type Reply, type Request, type Sender, type Transport } from "./transport.js";
 
 /** The service's limit. It closes the connection for a much longer name, which would look like an outage. */
 const MAX_NAME_BYTES = 512;
@@ -9,11 +9,12 @@ const MAX_NAME_BYTES = 512;
  * Requests about one lock, election, key or job, or about several locks, for which `name` is only a description. They go
  * to one service until it fails, and then to the next.
  */
-export class Endpoint {
+export class Endpoint implements Sender {
   readonly transport: Transport;
   readonly name: string;
   readonly collection: Collection;
   #index: number;
+  #query: string | undefined;
   /** Why the store has failed, if that was the latest reply. */
   #storeProblem: string | undefined;
 
@@ -40,31 +41,15 @@ export class Endpoint {
   }
 
   get(): Promise<Reply> {
-    return this.failOver(() => this.send({ path: this.#path("") }));
+    return this.failOver(() => this.transport.send(this.service, { path: this.#path("") }, this));
   }
 
   post(operation: string, fields: object, options: Partial<Request> = {}): Promise<Reply> {
     const { timeoutMs, stop, needsProtocol, isInBackground } = options;
-    return this.send({
-      path: this.#path(`/${operation}`),
-      name: this.name,
-      fields,
-      timeoutMs,
-      stop,
-      needsProtocol,
-      isInBackground,
-    });
-  }
-
-  async send(request: Request): Promise<Reply> {
-    const index = this.#index;
-    try {
-      const reply = await this.transport.send(this.service, request);
-      this.noteSuccess();
-      return reply;
-    } catch (error) {
-      throw this.noteFailure(error, index);
-    }
+    const isBatch = this.collection === "leases";
+    const path = this.#path(`/${operation}`);
+    const request = { path, fields, isBatch, timeoutMs, stop, needsProtocol, isInBackground };
+    return this.transport.send(this.service, request, this);
   }
 
   noteSuccess(): void {
@@ -86,9 +71,14 @@ export class Endpoint {
       try {
         return await attempt();
       } catch (error) {
-        if (!anotherServiceMayHelp(error) || count >= this.servicesToTry(error, options)) throw error;
+        if (!this.hasServiceLeft(error, count, options)) throw error;
       }
     }
+  }
+
+  /** Whether to ask the next service, after `asked` of them have failed. */
+  hasServiceLeft(error: unknown, asked: number, options: { waitsForStore?: boolean }): boolean {
+    return anotherServiceMayHelp(error) && asked < this.servicesToTry(error, options);
   }
 
   /**
@@ -112,7 +102,8 @@ export class Endpoint {
   #path(suffix: string): string {
     if (this.collection === "leases") return `leases${suffix}`;
     // In the path, a proxy could change the name.
-    return `${this.collection}/-${suffix}?name=${encodeURIComponent(this.name)}`;
+    this.#query ??= `?name=${encodeURIComponent(this.name)}`;
+    return `${this.collection}/-${suffix}${this.#query}`;
   }
 }
 
@@ -120,7 +111,7 @@ export type Collection = "locks" | "elections" | "once" | "jobs" | "leases";
 
 /** Refuses a name that no request can carry. The service checks the rest. */
 export function checkName(name: string): void {
-  if (typeof name !== "string" || /\p{Surrogate}/u.test(name)) {
+  if (typeof name !== "string" || !name.isWellFormed()) {
     throw invalidName("a name must be a string of valid Unicode");
   }
   if (isLongerThan(name, MAX_NAME_BYTES)) {

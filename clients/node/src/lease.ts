@@ -1,4 +1,4 @@
-import { type Activities, forwardAbort } from "./activities.js";
+import { type Activities, type Activity, forwardAbort } from "./activities.js";
 import type { Endpoint } from "./endpoint.js";
 import { type FencepostError, failure, LeaseLostError, lossWithCause, reasonOf, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
@@ -87,7 +87,7 @@ interface Stopping {
  *
  * The members of `Lease` are own properties, and its methods are bound, so that users can destructure and spread it.
  */
-export class RenewedLease implements Lease {
+export class RenewedLease implements Lease, Activity {
   // All leases share these getters, which keeps them cheap to create.
   static readonly #SIGNAL = {
     enumerable: true,
@@ -128,7 +128,9 @@ export class RenewedLease implements Lease {
   #hasSeenAbort: (() => boolean) | undefined;
   /** The release by the client's `close`, until the holder has learnt of it. */
   #closing: Promise<LeaseLostError | undefined> | undefined;
-  #unlist: (() => void) | undefined;
+  /** Where the lease is listed after its start, and under which id. */
+  #activities: Activities | undefined;
+  #id = 0;
 
   /** `identity` has the fields by which requests name the lease. Only several locks have `parts`. */
   constructor(endpoint: Endpoint, grant: Grant, releaseOperation: ReleaseOperation, identity: object, parts?: Part[]) {
@@ -162,37 +164,63 @@ export class RenewedLease implements Lease {
       throw failure("lost", `the lease of ${this.name} was released, so it no longer protects any work`);
   };
 
-  release = async (): Promise<void> => {
+  release = (): Promise<void> => {
     const closing = this.#closing;
     this.#closing = undefined;
-    const loss = await (closing ?? this.#end());
-    // `await using` would wrap the same loss twice in a SuppressedError.
-    if (loss && !this.#lossReported) throw loss;
+    return (closing ?? this.#end()).then((loss) => {
+      // `await using` would wrap the same loss twice in a SuppressedError.
+      if (loss && !this.#lossReported) throw loss;
+    });
   };
 
   [Symbol.asyncDispose] = (): Promise<void> => this.release();
 
-  async start(activities: Activities): Promise<this> {
-    try {
-      if (this.#watchdog.needsConfirmation) await this.#watchdog.confirm();
-      this.#watchdog.start();
-      this.#unlist = activities.add({
-        drain: (reason) => void this.#stopLeader(reason),
-        stop: (reason) => this.#close(reason),
-        abandon: () => this.#abandon(),
-        renew: () => this.#watchdog.renewNow(),
-      });
-      this.#watchdog.onLoss = (loss) => {
-        this.#hold?.end(this.#watchdog.hasGivenUp ? undefined : reasonOf(loss));
-        // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
-        if (this.#isHeldWithoutWork()) this.#unlist?.();
-      };
-      return this;
-    } catch (error) {
-      await this.#end();
-      if (!(error instanceof LeaseLostError)) throw error;
-      throw failure("unavailable", `the grant of ${this.name} arrived too late; try again, or use a longer TTL`, error);
+  /** Begins the renewals. It returns a promise only if that has to wait, or has failed. */
+  start(activities: Activities): Promise<void> | undefined {
+    if (this.#watchdog.needsConfirmation) {
+      return this.#watchdog
+        .confirm()
+        .then(() => this.#begin(activities))
+        .catch((error) => this.#refuseGrant(error));
     }
+    try {
+      this.#begin(activities);
+      return undefined;
+    } catch (error) {
+      return this.#refuseGrant(error);
+    }
+  }
+
+  /** A run that `close` waits for may need a lock that a leader holds. On a `memory:` store, it waits for none. */
+  onDrain(reason: FencepostError): undefined {
+    if (this.#releaseOperation === "resign" && !isInMemory(this.#endpoint.service)) this.#stopWork(reason);
+  }
+
+  /**
+   * The client closes. Its holder keeps the lease, because even one from `lock` may protect a request that is still
+   * running, and nothing tells us whether it belongs to the caller of `close` instead.
+   */
+  onStop(reason: FencepostError): void {
+    if (this.#isHeldWithoutWork() && isInMemory(this.#endpoint.service)) {
+      this.#watchdog.onLoss = undefined; // `close` must await the release
+      this.#watchdog.giveUp();
+      this.#closing = this.#end();
+    } else if (this.#releaseOperation === "resign" || this.#releaseOperation === "finish") {
+      this.#stopWork(reason); // a leader works until it is told to stop, and `close` waits no longer for a run
+    }
+  }
+
+  onAbandon(): void {
+    this.#watchdog.giveUp();
+    if (this.#released) return;
+    warn(
+      `${this.name} was still held 10 s after close, so its lease is lost, and the lock expires with its TTL; release ` +
+        "it, or let its work finish, before you close the client",
+    );
+  }
+
+  onStoreChange(): Promise<void> {
+    return this.#watchdog.renewNow();
   }
 
   /** Runs `work`, and releases the lock only when it has ended. A loss takes precedence over the work's outcome. */
@@ -252,10 +280,9 @@ export class RenewedLease implements Lease {
     try {
       return await storeResult(key, value);
     } finally {
-      this.#hold?.end();
       this.#released = true;
       this.#watchdog.stop();
-      this.#unlist?.();
+      this.#unlist();
     }
   }
 
@@ -278,23 +305,21 @@ export class RenewedLease implements Lease {
     return this.#outcome === "not_started" && !this.#released;
   }
 
-  /**
-   * The client closes. Its holder keeps the lease, because even one from `lock` may protect a request that is still
-   * running, and nothing tells us whether it belongs to the caller of `close` instead.
-   */
-  #close(reason: FencepostError): void {
-    if (this.#isHeldWithoutWork() && isInMemory(this.#endpoint.service)) {
-      this.#watchdog.onLoss = undefined; // `close` must await the release
-      this.#watchdog.giveUp();
-      this.#closing = this.#end();
-    } else if (this.#releaseOperation === "resign" || this.#releaseOperation === "finish") {
-      this.#stopWork(reason); // a leader works until it is told to stop, and `close` waits no longer for a run
-    }
+  #begin(activities: Activities): void {
+    this.#watchdog.start();
+    this.#activities = activities;
+    this.#id = activities.add(this);
+    this.#watchdog.onLoss = (loss) => {
+      this.#hold?.end(this.#watchdog.hasGivenUp ? undefined : reasonOf(loss));
+      // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
+      if (this.#isHeldWithoutWork()) activities.remove(this.#id);
+    };
   }
 
-  /** A run that `close` waits for may need a lock that a leader holds. On a `memory:` store, it waits for none. */
-  #stopLeader(reason: FencepostError): void {
-    if (this.#releaseOperation === "resign" && !isInMemory(this.#endpoint.service)) this.#stopWork(reason);
+  async #refuseGrant(error: unknown): Promise<never> {
+    await this.#end();
+    if (!(error instanceof LeaseLostError)) throw error;
+    throw failure("unavailable", `the grant of ${this.name} arrived too late; try again, or use a longer TTL`, error);
   }
 
   #mayHaveSeenStop(): boolean {
@@ -304,15 +329,6 @@ export class RenewedLease implements Lease {
   #stopWork(reason: unknown): void {
     this.#isStopped = true;
     this.#watchdog.abort(reason);
-  }
-
-  #abandon(): void {
-    this.#watchdog.giveUp();
-    if (this.#released) return;
-    warn(
-      `${this.name} was still held 10 s after close, so its lease is lost, and the lock expires with its TTL; release ` +
-        "it, or let its work finish, before you close the client",
-    );
   }
 
   /** Releases the lock, and returns the loss if there was one. */
@@ -329,8 +345,7 @@ export class RenewedLease implements Lease {
       if (error instanceof LeaseLostError) return loss ?? error;
       if (!loss) warnOfFailedRelease(this.name, error);
     } finally {
-      this.#hold?.end();
-      this.#unlist?.();
+      this.#unlist();
     }
     return loss;
   }
@@ -340,5 +355,11 @@ export class RenewedLease implements Lease {
     const fields = operation === "finish" ? { ...this.#identity, outcome } : this.#identity;
     const isLost = loss !== undefined && this.#watchdog.remainingMs === 0; // of several locks, some may be intact
     return sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost });
+  }
+
+  /** Ends the lease for the metrics and for `close`. */
+  #unlist(): void {
+    this.#hold?.end();
+    this.#activities?.remove(this.#id);
   }
 }

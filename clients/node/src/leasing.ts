@@ -26,39 +26,34 @@ export class Leasing {
   acquire<T, Options extends AcquireOptions>(
     endpoint: Endpoint,
     operation: Acquisition<T>["operation"],
-    { waitMs, signal, ...others }: Options,
+    options: Options,
     accept: Acquisition<T>["accept"],
     extras: Extras = {},
   ): Promise<T> {
-    const { names } = extras;
-    const fields = Object.assign(
-      toFields(others),
-      { client: this.label },
-      names && { names },
-      names && waitMs && { queue: false },
-    );
-    const discard = (result: T) => (result instanceof RenewedLease ? result.release() : undefined);
-    const activities = this.activities;
-    const wait = acquire({ activities, endpoint, operation, fields, accept, discard, ...extras }, waitMs, signal);
-    const { permits = Infinity, of = 0 }: LockOptions = others as object;
+    const { waitMs = Infinity, signal, permits = Infinity, of = 0 }: LockOptions = options;
+    const fields = toFields(options, { wait: "", client: this.label });
+    if (extras.names) fields.names = extras.names;
+    if (extras.names && waitMs > 0) fields.queue = false;
+    const wait = acquire({ activities: this.activities, endpoint, operation, fields, waitMs, extras, accept }, signal);
     // A nested call is no deadlock if it doesn't wait, or if the semaphore has room for its permits a second time.
     const fitsTwice = 2 * permits <= of;
-    return waitMs === 0 || names || fitsTwice ? wait : this.nesting.watch(endpoint.lock, wait);
+    return waitMs === 0 || extras.names || fitsTwice ? wait : this.nesting.watch(endpoint.lock, wait);
   }
 
-  /** Starts the lease that a reply grants. */
-  hold(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields = {}): Promise<RenewedLease> {
+  /** Returns the lease that a reply grants. */
+  leaseOf(endpoint: Endpoint, reply: Reply, releaseOperation: ReleaseOperation, fields?: object): RenewedLease {
     const grant = parseGrant(reply);
-    return this.start(endpoint, grant, releaseOperation, { owner: grant.owner, ...fields });
+    const { owner } = grant;
+    return this.newLease(endpoint, grant, releaseOperation, fields ? { owner, ...fields } : { owner });
   }
 
-  start(
+  newLease(
     endpoint: Endpoint,
     grant: Grant,
     releaseOperation: ReleaseOperation,
     identity: object,
     parts?: Part[],
-  ): Promise<RenewedLease> {
+  ): RenewedLease {
     if (grant.endsWithService && !this.#hasWarnedOfServiceDeath) {
       this.#hasWarnedOfServiceDeath = true;
       warn(
@@ -66,6 +61,6 @@ export class Leasing {
           "check fences at the resource, or use a store with TTLs",
       );
     }
-    return new RenewedLease(endpoint, grant, releaseOperation, identity, parts).start(this.activities);
+    return new RenewedLease(endpoint, grant, releaseOperation, identity, parts);
   }
 }

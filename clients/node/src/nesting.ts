@@ -24,15 +24,17 @@ export class NestingCheck {
   holding<Held, T>(locks: readonly string[], work: Work<Held, T>): (held: Held) => Promise<T> {
     return async (held) => {
       const frame = this.#held.get(locks[0] as string)?.frame ?? newFrame();
-      const entries = locks.map((lock) => [lock, this.#held.get(lock) ?? { frame, holders: 0 }] as const);
-      for (const [lock, entry] of entries) {
-        if (entry.holders++ === 0) this.#held.set(lock, entry);
+      for (const lock of locks) {
+        const entry = this.#held.get(lock);
+        if (entry) entry.holders++;
+        else this.#held.set(lock, { frame, holders: 1 });
       }
       try {
         return await finished<T>(await frame(() => work(held)), held);
       } finally {
-        for (const [lock, entry] of entries) {
-          if (--entry.holders === 0) this.#held.delete(lock);
+        for (const lock of locks) {
+          const entry = this.#held.get(lock);
+          if (entry && --entry.holders === 0) this.#held.delete(lock);
         }
       }
     };

@@ -55,7 +55,7 @@ async function begin(
   options: OnceOptions,
 ): Promise<RenewedLease | Reply> {
   const endpoint = new Endpoint(transport, "once", key);
-  const accept = async (reply: Reply) => ("at_unix_ms" in reply.body ? reply : leasing.hold(endpoint, reply, "leave"));
+  const accept = (reply: Reply) => ("at_unix_ms" in reply.body ? reply : leasing.leaseOf(endpoint, reply, "leave"));
   // Even a call that does not wait for the key waits for the store.
   const extraTimeMs = options.waitMs === 0 ? STORE_TIMEOUT_MS - TIMEOUT_MS : 0;
   return await leasing.acquire(endpoint, "begin", options, accept, { extraTimeMs });

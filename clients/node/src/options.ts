@@ -164,7 +164,8 @@ export function optionsOf<Options extends object>(given: Options | undefined, ad
 
 /** The client computes with times before the service sees them, and JavaScript would convert any type for that. */
 function withCheckedTypes<Options extends object>(options: Options): Options {
-  for (const [option, value] of Object.entries(options)) {
+  for (const option of Object.keys(options)) {
+    const value = (options as Record<string, Partial<AbortSignal> | undefined>)[option];
     if (option.endsWith("Ms") && value !== undefined && typeof value !== "number") {
       throw failure(
         "invalid",
@@ -205,10 +206,11 @@ const FIELDS = new Map([
   ["tick", "tick_unix_ms"],
 ]);
 
-/** Translates options into the fields of a request. The service checks their values. */
-export function toFields(options: object): object {
-  const fields: Record<string, unknown> = {};
-  for (const [option, value] of Object.entries(options)) {
+/** Translates options into the fields of a request, except for those of the wait. The service checks their values. */
+export function toFields(options: object, fields: Record<string, unknown> = {}): Record<string, unknown> {
+  for (const option of Object.keys(options)) {
+    if (option === "waitMs" || option === "signal") continue;
+    const value = (options as Record<string, unknown>)[option];
     const field = FIELDS.get(option);
     if (!field)
       throw failure(
@@ -216,7 +218,7 @@ export function toFields(options: object): object {
         `there is no option ${option}; check its spelling, and note that the options for times end in Ms, as in ttlMs and waitMs`,
       );
     if (value === undefined) continue;
-    fields[field] = option.endsWith("Ms") ? toSpan(value) : value;
+    fields[field] = option.endsWith("Ms") ? toSpan(value as number) : value;
   }
   return fields;
 }

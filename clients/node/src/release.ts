@@ -42,18 +42,16 @@ export async function sendRelease(release: Release): Promise<void> {
   let pausedMs = 0; // ends the wait even in a test that has stopped the clocks
   const remainingMs = () => (isShort ? 0 : RELEASE_TIMEOUT_MS - Math.floor(Math.max(began.elapsedMs, pausedMs)));
   let mayHaveReleased = false;
-  const attempt = (timeoutMs: number) =>
-    endpoint.post(operation, fields, { timeoutMs }).catch((error) => {
-      mayHaveReleased ||= hasUnknownOutcome(error);
-      throw error;
-    });
+  let timeoutMs = isShort ? SHORT_TIMEOUT_MS : RELEASE_TIMEOUT_MS;
 
-  for (let pauses = 0; ; pauses++) {
-    const timeoutMs = Math.max(remainingMs(), SHORT_TIMEOUT_MS);
+  for (let asked = 1, pauses = 0; ; asked++) {
     try {
-      await endpoint.failOver(() => attempt(timeoutMs), { waitsForStore: true });
+      await endpoint.post(operation, fields, { timeoutMs });
       return;
     } catch (error) {
+      mayHaveReleased ||= hasUnknownOutcome(error);
+      if (endpoint.hasServiceLeft(error, asked, { waitsForStore: true })) continue;
+
       // The renewals have ended with the work, so a lease that runs out before its release arrives is no loss.
       // The end of a run counts even then, so it is rejected only for a real loss.
       const mayHaveRunOut = !isRun && watchdog.remainingMs === 0;
@@ -68,7 +66,9 @@ export async function sendRelease(release: Release): Promise<void> {
         repeatInBackground(release, began, isReasonKnown);
         throw error;
       }
-      pausedMs += await backOff(pauses);
+      pausedMs += await backOff(pauses++);
+      timeoutMs = Math.max(remainingMs(), SHORT_TIMEOUT_MS);
+      asked = 0;
     }
   }
 }

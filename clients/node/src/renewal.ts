@@ -91,7 +91,7 @@ class Batch {
     const leases = this.#waiters.map(({ renewal }) => renewal.entry);
     const fields = { within: `${Math.ceil(timeoutMs * WITHIN_SHARE)}ms`, leases };
     try {
-      const { body, sent } = await transport.send(service, { path: RENEWALS, fields, timeoutMs });
+      const { body, sent } = await transport.send(service, { path: RENEWALS, fields, isBatch: true, timeoutMs });
       if (!Array.isArray(body.leases) || body.leases.length !== leases.length) throw noLease();
       for (const [index, waiter] of this.#waiters.entries()) this.#settle(waiter, body.leases[index], sent);
     } catch (error) {

@@ -36,13 +36,13 @@ export async function runOnSchedule(
   const timer = new JobTimer(endpoint.service.clock);
   const ticks = new Ticks(endpoint, fields, timer, waitMs);
 
-  const accept = async (reply: Reply) => {
+  const accept = (reply: Reply) => {
     const { due, tick_unix_ms, attempt } = reply.body;
     ticks.warnOnce("begin", reply.body.warning);
     ticks.markHandled(Number(tick_unix_ms));
     if (!due) return undefined;
     const sinceGrantMs = timer.stopwatch();
-    const lease = await leasing.hold(endpoint, reply, "finish");
+    const lease = leasing.leaseOf(endpoint, reply, "finish");
     lease.finishAtStopIf(() => sinceGrantMs() >= Number(reply.body.repeatable_for_ms ?? 0));
     return Object.assign(lease, { tick: new Date(Number(tick_unix_ms)), attempt: Number(attempt) });
   };
@@ -77,8 +77,8 @@ export async function runOnSchedule(
     };
   };
 
-  const unlist = leasing.activities.add({
-    drain() {
+  const id = leasing.activities.add({
+    onDrain() {
       // A test may leave a run behind on its `memory:` store, and a run that calls `close` would wait for itself.
       if (isInMemory(endpoint.service) || leasing.nesting.isCalledUnder(name)) closeWait.end();
       return closeWait.pending;
@@ -88,7 +88,7 @@ export async function runOnSchedule(
     await repeat(name, { onError, signal }, leasing.activities, awaitRun, timer.sleep.bind(timer));
   } finally {
     timer.end();
-    unlist();
+    leasing.activities.remove(id);
   }
 }
 

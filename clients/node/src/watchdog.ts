@@ -101,12 +101,7 @@ export class Watchdog {
 
   /** Returns the loss, if any. It reads the clocks, since no timer has run yet just after a pause. */
   poll(): LeaseLostError | undefined {
-    if (this.remainingMs === 0) {
-      const reason = this.#lastError
-        ? messageOf(this.#lastError)
-        : "a reply was slow, the event loop was blocked, the process was paused, or maxHoldMs has passed";
-      this.#lose(this.#lossBecause(`it was not extended in time (${reason})`));
-    }
+    if (this.#running && this.remainingMs === 0) this.#expire();
     return this.#loss;
   }
 
@@ -122,11 +117,12 @@ export class Watchdog {
 
   #tick(): void {
     this.#alarm?.cancel();
-    if (this.poll() || !this.#running) return;
-    const elapsedMs = this.#grant.sent.elapsedMs;
+    const { elapsedMs } = this.#grant.sent;
+    const untilLossMs = this.#grant.validityMs - this.#noticeMs - elapsedMs;
+    if (untilLossMs <= 0) this.#expire();
+    if (!this.#running) return;
     if (elapsedMs >= this.#renewAtMs - this.#gridMs) void this.#renew();
     const untilRenewalMs = this.#renewAtMs - elapsedMs;
-    const untilLossMs = this.#grant.validityMs - this.#noticeMs - elapsedMs;
     const gridMs = untilRenewalMs < untilLossMs ? this.#gridMs : 1;
     this.#alarm = new Alarm("lease", Math.min(untilRenewalMs, untilLossMs), () => this.#tick(), gridMs);
   }
@@ -169,7 +165,14 @@ export class Watchdog {
 
   #planRenewal(fromMs: number, pauseMs: number): void {
     this.#renewAtMs = fromMs + pauseMs;
-    this.#gridMs = 2 ** Math.floor(Math.log2(pauseMs * EARLY_SHARE));
+    this.#gridMs = (2 ** 31) >>> Math.clz32(pauseMs * EARLY_SHARE); // rounds down to a power of two
+  }
+
+  #expire(): void {
+    const reason = this.#lastError
+      ? messageOf(this.#lastError)
+      : "a reply was slow, the event loop was blocked, the process was paused, or maxHoldMs has passed";
+    this.#lose(this.#lossBecause(`it was not extended in time (${reason})`));
   }
 
   #lossBecause(reason: string): LeaseLostError {

@@ -64,6 +64,16 @@ describe("batches in Node", { concurrency: true, timeout: 180_000 }, () => {
     assert.deepEqual(paths, ["/v1/leases/take?protocol=2", "/v1/leases/renew", "/v1/leases/release"]);
   });
 
+  it("batches: the requests for 1,000 long names may be longer than others", async () => {
+    await using locks = await Fencepost.open("memory:long-names");
+    const several = await locks.several(
+      numbers(1000).map((name) => name.padEnd(512, "x")),
+      { ttlMs: 600_000 },
+    );
+    await locks.testing().advance(1000); // renews them
+    await several.release();
+  });
+
   it("batches: a burst of calls opens few connections to a shared service, and waiters leave room for others", async (test) => {
     const service = await new Servers(test).service("memory:burst");
     const agent = new Agent({ keepAlive: true });

@@ -122,6 +122,16 @@ describe("the connection to a private service", { concurrency: true, timeout: 90
     assert.equal(stdout, "done\n");
   });
 
+  it("connections: a held lock alone keeps its process alive, also after an earlier one", async () => {
+    const program = `require("fencepost").Fencepost.open("memory:alive").then(async (locks) => {
+        await locks.withLock("earlier", () => {});
+        const { signal } = await locks.lock("a", { ttlMs: 9000, maxHoldMs: 9000 });
+        signal.onabort = () => console.log(signal.reason.name);
+      });`;
+    const { stdout } = await run(process.execPath, ["--eval", program], { timeout: 60_000 });
+    assert.equal(stdout, "LeaseLostError\n");
+  });
+
   it("connections: a holder that reads no clock learns of a loss after the machine has slept", async () => {
     const program = `require("fencepost").Fencepost.open("memory:sleep").then(async (locks) => {
         const { signal } = await locks.lock("a", { ttlMs: 600_000 });

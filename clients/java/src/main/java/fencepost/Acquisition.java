@@ -51,12 +51,13 @@ record Acquisition<L extends Lease>(
                 return attempt(Math.min(leftMs, MAX_WAIT_MS), options);
             } catch (FencepostException error) {
                 boolean hasWaited = roundMs.getAsLong() >= WAITED_MS;
-                var failure = new Retry.Failure(error.code(), hasWaited, leftMs >= MAX_WAIT_MS, isLateGrant(error));
+                boolean hadLongestWait = leftMs >= MAX_WAIT_MS && options.mayQueue();
+                var failure = new Retry.Failure(error.code(), hasWaited, hadLongestWait, isLateGrant(error));
                 wasQueued |= hasWaited && transport.hasConnected;
                 failures++;
 
                 boolean hasTimeLeft = remainingMs.getAsLong() > 0;
-                boolean triesOnce = options.waitMs() == 0;
+                boolean triesOnce = options.waitMs() == 0 && !options.isInOvertime();
                 boolean isCandidate = operation.equals("campaign");
                 boolean hasUntriedService = failures < transport.servicesToTry(error);
                 boolean hasConnected = transport.hasConnected;

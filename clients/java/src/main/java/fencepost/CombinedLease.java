@@ -29,10 +29,7 @@ final class CombinedLease extends Lease {
     static Acquisition<Lease> acquisition(
             ClientState state, List<String> names, JsonObject fields, Function<Reply, Grant> readGrant) {
         JsonArray list = new JsonArray();
-        for (String name : names) {
-            Endpoint.checkName(name);
-            list.add(name);
-        }
+        names.forEach(list::add);
         fields.add("names", list);
         Endpoint endpoint = Endpoint.ofSeveral(state, describe(list));
         long extraTimeMs = (names.size() - 1) * EXTRA_MS_FOR_EACH_LOCK;

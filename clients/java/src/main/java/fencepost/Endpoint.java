@@ -48,13 +48,13 @@ final class Endpoint {
     }
 
     static void checkName(String name) {
+        // No character has less than a byte, so a huge name is refused without a copy.
+        if (name.length() > MAX_NAME_BYTES || name.getBytes(UTF_8).length > MAX_NAME_BYTES) {
+            throw InvalidRequestException.aboutName("the name is too long; the limit is " + MAX_NAME_BYTES + " bytes");
+        }
         if (!UTF_8.newEncoder().canEncode(name)) {
             throw InvalidRequestException.aboutName(
                     "the name is not valid Unicode, because it has an unpaired surrogate");
-        }
-        int bytes = name.getBytes(UTF_8).length;
-        if (bytes > MAX_NAME_BYTES) {
-            throw InvalidRequestException.aboutName("the name has " + bytes + " bytes; the limit is " + MAX_NAME_BYTES);
         }
     }
 

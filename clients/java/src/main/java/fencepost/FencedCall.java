@@ -33,6 +33,10 @@ final class FencedCall {
     private FencedSteps steps;
 
     FencedCall(DataSource pool, SpringTransactions spring, List<FencedRow> rows, Options options) {
+        if (rows.stream().map(row -> row.lock).distinct().limit(Several.MAX_NAMES + 1).count() > Several.MAX_NAMES) {
+            throw new InvalidRequestException("the rows have more than " + Several.MAX_NAMES + " locks; split the "
+                    + "call, or let one lock cover several rows");
+        }
         if (rows.isEmpty() || rows.stream().anyMatch(row -> row.key.isEmpty())) {
             throw new InvalidRequestException("fenced needs at least one row, and a key for each, as in "
                     + "FencedRow.of(\"orders/1001\", \"orders\").key(\"id\", 1001)");

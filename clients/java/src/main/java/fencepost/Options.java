@@ -33,7 +33,7 @@ public final class Options {
     private final OfFenced ofFenced;
 
     /** The options that only the client reads. */
-    private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP }
+    private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP, OVERTIME }
 
     /** The options that only {@code fenced} takes. Each can be null. */
     private record OfFenced(HeldLocks lease, TransactionSetup setup) {
@@ -281,6 +281,24 @@ public final class Options {
 
     Options withWaitMs(long limitMs) {
         return new Options(fields, limitMs, lossCallback, flags, payload, ofFenced);
+    }
+
+    /** For {@link Several}: a busy lock ends the request at once, so the wait timeout only limits the store's time. */
+    Options withoutQueue() {
+        return with(Protocol.QUEUE, new JsonPrimitive(false));
+    }
+
+    boolean mayQueue() {
+        return !fields.has(Protocol.QUEUE);
+    }
+
+    /** For {@link Several}: its earlier locks have used up the wait timeout, so this one gets a single attempt. */
+    Options inOvertime() {
+        return withWaitMs(0).with(Flag.OVERTIME);
+    }
+
+    boolean isInOvertime() {
+        return flags.contains(Flag.OVERTIME);
     }
 
     Options with(String field, JsonPrimitive value) {

@@ -7,6 +7,7 @@ import com.google.gson.JsonArray;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
+import com.google.gson.stream.JsonWriter;
 import java.nio.ByteBuffer;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
@@ -37,13 +38,38 @@ final class Payloads {
 
     /** Returns the payload of {@code once}. */
     JsonElement toJson(Object payload) {
-        JsonElement json = write(forService, payload);
-        if (payload instanceof byte[] bytes && json instanceof JsonArray && !Transport.fits(json)) {
-            JsonObject digest = new JsonObject();
-            digest.addProperty("sha256", HexFormat.of().formatHex(sha256(bytes)));
-            return asText(payload).filter(Transport::fits).orElse(digest);
+        if (payload instanceof byte[] bytes && write(forService, new byte[0]) instanceof JsonArray) {
+            return bytesToJson(bytes);
         }
-        return json;
+        refuseHuge(payload);
+        return write(forService, payload);
+    }
+
+    /** Returns the first form that fits a request: a list of numbers, a string, or a digest. */
+    private JsonElement bytesToJson(byte[] bytes) {
+        if (bytes.length < Transport.MAX_BODY_BYTES) {
+            Optional<JsonElement> whole = Optional.of(write(forService, bytes)).filter(Transport::fits)
+                    .or(() -> asText(bytes).filter(Transport::fits));
+            if (whole.isPresent()) {
+                return whole.get();
+            }
+        }
+        JsonObject digest = new JsonObject();
+        digest.addProperty("sha256", HexFormat.of().formatHex(sha256(bytes)));
+        return digest;
+    }
+
+    /** A tree of JSON takes many times the memory of its text, so this first measures the text. */
+    private void refuseHuge(Object payload) {
+        // Gson escapes more than a request does, with up to six characters for one.
+        LimitedText text = new LimitedText(6 * Transport.MAX_BODY_BYTES);
+        try {
+            forService.toJson(payload, payload.getClass(), new JsonWriter(text));
+        } catch (RuntimeException | StackOverflowError error) { // `write` reports the other mistakes
+            if (error instanceof FencepostException) {
+                throw Transport.tooLarge(Transport.MAX_BODY_BYTES);
+            }
+        }
     }
 
     /** A string and its bytes are the same payload, but an earlier call of {@code once} may have sent the other. */

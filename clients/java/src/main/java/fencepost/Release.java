@@ -36,22 +36,20 @@ final class Release {
 
     void send(boolean isLost) {
         boolean isShort = !isRun && hasGivenUpRecently(endpoint.transport);
-        boolean isWorthRepeating = isRun || !isLost;
+        boolean isWorthWaiting = isRun || !isLost;
         attemptTimeoutMs = isShort ? SHORT_TIMEOUT_MS : TIMEOUT_MS;
         try {
             endpoint.sendDespiteInterrupts(
-                    isWorthRepeating && !isShort ? TIMEOUT_MS : 0,
+                    isWorthWaiting && !isShort ? TIMEOUT_MS : 0,
                     error -> attemptTimeoutMs = Math.max(TIMEOUT_MS - began.elapsedMs(), SHORT_TIMEOUT_MS),
                     this::attempt);
         } catch (UnavailableException error) {
             if (isShort || began.elapsedMs() >= TIMEOUT_MS) {
                 endpoint.transport.sinceReleaseGaveUp = new Stopwatch();
             }
-            if (isWorthRepeating) {
-                // The service tries to end a run for longer than the caller waits, so the store's error may come later.
-                boolean isReasonKnown = !isRun || error.isFromStore();
-                repeatInBackground(isLost, isReasonKnown);
-            }
+            // The service tries to end a run for longer than the caller waits, so the store's error may come later.
+            boolean isReasonKnown = !isRun || error.isFromStore();
+            repeatInBackground(isLost, isReasonKnown);
             throw error;
         } catch (LeaseLostException error) {
             // The renewals have ended with the work, so a lease that runs out before its release arrives is no loss.
@@ -81,7 +79,10 @@ final class Release {
         }
     }
 
-    /** Repeats the release while the lease and the JVM last. Unless {@code isReasonKnown}, logs the store's error. */
+    /**
+     * Repeats the release for a whole TTL, unless the JVM ends first. Even a lost lease can last that long, since a
+     * renewal may only have lost its reply. Unless {@code isReasonKnown}, this logs the store's error.
+     */
     private void repeatInBackground(boolean isLost, boolean isReasonKnown) {
         long limitMs = isRun ? Transport.STORE_TIMEOUT_MS : TIMEOUT_MS;
         Background.schedule(BACKGROUND_PAUSE_MS, () -> endpoint.state.releases.add(() -> {
@@ -91,7 +92,7 @@ final class Release {
                 if (error.isFromStore() && !isReasonKnown) {
                     warnOfFailure(endpoint.name(), error);
                 }
-                if (lease.remainingMs() > 0) {
+                if (began.elapsedMs() < lease.watchdog().longestValidityMs()) {
                     repeatInBackground(isLost, isReasonKnown || error.isFromStore());
                 }
             } catch (FencepostException | InterruptedException error) {

@@ -17,9 +17,11 @@ import java.util.function.Consumer;
  */
 public final class Several implements AutoCloseable {
     /** As in the other languages. */
-    private static final int MAX_NAMES = 1000;
+    static final int MAX_NAMES = 1000;
     /** With less time left, the client tries once, since so short a wait can make a busy lock look like an outage. */
     private static final long MIN_WAIT_MS = 250;
+    /** How long a failed call with a wait timeout waits for the release of its locks, as in the service. */
+    private static final long RELEASE_WITHIN_MS = 300;
     /** How often {@code close} checks whether a release has given up. */
     private static final long POLL_MS = 500;
 
@@ -41,6 +43,7 @@ public final class Several implements AutoCloseable {
         if (names.isEmpty() || names.size() > MAX_NAMES) {
             throw new InvalidRequestException("several takes 1 to " + MAX_NAMES + " names, but got " + names.size());
         }
+        names.forEach(Endpoint::checkName);
         if (new HashSet<>(names).size() < names.size()) {
             throw new InvalidRequestException("the list names a lock twice; name each lock once");
         }
@@ -77,7 +80,11 @@ public final class Several implements AutoCloseable {
             }
             throw interrupted;
         } catch (RuntimeException | Error error) {
-            several.end();
+            if (options.waitMs() == Long.MAX_VALUE) {
+                several.end();
+            } else {
+                several.endWithin(RELEASE_WITHIN_MS);
+            }
             throw error;
         }
     }
@@ -130,7 +137,9 @@ public final class Several implements AutoCloseable {
             return;
         }
         try {
-            leases.add(locks.lockAll(names, each.withWaitMs(0)));
+            // Without a timeout, the service would keep the first locks to itself throughout an outage.
+            boolean limitsStore = options.waitMs() > 0 && options.waitMs() != Long.MAX_VALUE;
+            leases.add(locks.lockAll(names, limitsStore ? each.withoutQueue() : each.withWaitMs(0)));
         } catch (BusyException | UnavailableException failure) {
             long leftMs = options.waitMs() - began.elapsedMs();
             if (leftMs <= 0) {
@@ -144,9 +153,9 @@ public final class Several implements AutoCloseable {
         Options each = first;
         for (String name : names) {
             leases.add(locks.lockOne(name, each));
-            if (options.waitMs() != Long.MAX_VALUE) {
+            if (options.waitMs() > 0 && options.waitMs() != Long.MAX_VALUE) {
                 long leftMs = options.waitMs() - began.elapsedMs();
-                each = each.withWaitMs(leftMs < MIN_WAIT_MS ? 0 : leftMs);
+                each = leftMs < MIN_WAIT_MS ? each.inOvertime() : each.withWaitMs(leftMs);
             }
         }
     }
@@ -170,16 +179,34 @@ public final class Several implements AutoCloseable {
 
     /** Releases the locks, and returns a loss or null. */
     LeaseLostException end() {
-        synchronized (this) {
-            reportsLoss = false;
-            interrupt.withdraw();
+        stopReporting();
+        if (leases.size() == 1) {
+            return leases.get(0).end();
         }
-        return leases.size() == 1 ? leases.get(0).end() : endEach();
+        AtomicReference<LeaseLostException> firstLoss = new AtomicReference<>();
+        CountDownLatch pending = beginReleases(firstLoss);
+        // It waits only until one release gives up, since a stalled service would otherwise add up their timeouts.
+        boolean isDone;
+        do {
+            isDone = Uninterruptibly.call(() -> pending.await(POLL_MS, TimeUnit.MILLISECONDS));
+        } while (!isDone && !Release.hasGivenUpRecently(transport));
+        return firstLoss.get();
     }
 
-    /** Waits only until one release gives up, since a stalled service would otherwise add up their timeouts. */
-    private LeaseLostException endEach() {
-        AtomicReference<LeaseLostException> firstLoss = new AtomicReference<>();
+    /** The releases that take longer go on in the background. */
+    private void endWithin(long limitMs) {
+        stopReporting();
+        CountDownLatch pending = beginReleases(new AtomicReference<>());
+        Uninterruptibly.call(() -> pending.await(limitMs, TimeUnit.MILLISECONDS));
+    }
+
+    private synchronized void stopReporting() {
+        reportsLoss = false;
+        interrupt.withdraw();
+    }
+
+    /** Returns a latch that opens when all the releases have ended. */
+    private CountDownLatch beginReleases(AtomicReference<LeaseLostException> firstLoss) {
         CountDownLatch pending = new CountDownLatch(leases.size());
         ReleaseQueue queue = new ReleaseQueue(); // in the client's, the repeats of failed releases may be waiting
         for (Lease lease : leases) {
@@ -197,11 +224,6 @@ public final class Several implements AutoCloseable {
                 }
             });
         }
-
-        boolean isDone;
-        do {
-            isDone = Uninterruptibly.call(() -> pending.await(POLL_MS, TimeUnit.MILLISECONDS));
-        } while (!isDone && !Release.hasGivenUpRecently(transport));
-        return firstLoss.get();
+        return pending;
     }
 }

@@ -6,6 +6,7 @@ import java.nio.ByteBuffer;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.Collection;
+import java.util.Iterator;
 import java.util.List;
 import java.util.Map;
 import java.util.SortedMap;
@@ -43,9 +44,12 @@ public final class TransactionLock {
 
     private TransactionLock(String namespace, Collection<String> names) {
         checked("namespace", namespace);
-        names.forEach(name -> locks.put(key(namespace, checked("lock name", name)), name));
+        for (Iterator<String> rest = names.iterator(); rest.hasNext() && locks.size() <= MAX_NAMES; ) {
+            String name = checked("lock name", rest.next());
+            locks.put(key(namespace, name), name);
+        }
         if (locks.isEmpty() || locks.size() > MAX_NAMES) {
-            throw new InvalidRequestException("the call names " + locks.size() + " locks; pass 1 to " + MAX_NAMES);
+            throw new InvalidRequestException("the call names " + names.size() + " locks; pass 1 to " + MAX_NAMES);
         }
     }
 
@@ -164,7 +168,8 @@ public final class TransactionLock {
     }
 
     static String checked(String what, String name) {
-        if (name.isEmpty() || name.getBytes(UTF_8).length > MAX_NAME_BYTES || INVISIBLE.matcher(name).find()) {
+        boolean isTooLong = name.length() > MAX_NAME_BYTES || name.getBytes(UTF_8).length > MAX_NAME_BYTES;
+        if (name.isEmpty() || isTooLong || INVISIBLE.matcher(name).find()) {
             throw InvalidRequestException.aboutName("the " + what + " must have 1 to " + MAX_NAME_BYTES
                     + " bytes, without control characters or an invisible end");
         }

@@ -26,7 +26,7 @@ final class Transport {
     static final long STORE_TIMEOUT_MS = 13_000;
 
     /** The service's limit. It closes the connection of a much longer request, which would look like an outage. */
-    private static final int MAX_BODY_BYTES = 260 * 1024;
+    static final int MAX_BODY_BYTES = 260 * 1024;
     private static final int MAX_BATCH_BYTES = 2 * 1024 * 1024;
     private static final String PROBLEMS = "/problems/";
 
@@ -103,6 +103,10 @@ final class Transport {
         return value.toString().getBytes(UTF_8).length < MAX_BODY_BYTES;
     }
 
+    static FencepostException tooLarge(int limit) {
+        return FencepostException.of("too-large", "the request has more than " + limit + " bytes; use a shorter value");
+    }
+
     static boolean isProblem(JsonObject body) {
         return text(body, "type").startsWith(PROBLEMS);
     }
@@ -135,11 +139,10 @@ final class Transport {
         if (request.fields() == null) {
             return null;
         }
-        byte[] body = request.fields().toString().getBytes(UTF_8);
         int limit = request.path().startsWith("leases/") ? MAX_BATCH_BYTES : MAX_BODY_BYTES;
+        byte[] body = LimitedText.of(request.fields(), limit).getBytes(UTF_8);
         if (body.length > limit) {
-            throw FencepostException.of("too-large", "the request has " + body.length + " bytes, and the limit is "
-                    + limit + "; use a shorter value");
+            throw tooLarge(limit);
         }
         return body;
     }

@@ -29,6 +29,7 @@ final class Watchdog {
 
     // The monitor guards these. Nothing may block within it, since the timer's thread serves all leases.
     private Grant grant;
+    private long longestValidityMs;
     /** The grant's age at which the next renewal is due. It is out of reach while a renewal is on its way. */
     private long renewAtMs;
     /** How much earlier that renewal may join the batch of another lease. */
@@ -48,6 +49,7 @@ final class Watchdog {
         this.identity = identity;
         this.noticeMs = grant.noticeMs();
         this.grant = grant;
+        this.longestValidityMs = grant.validityMs();
     }
 
     /** Returns the name of the lock, or of the first one if the lease has several. */
@@ -57,6 +59,11 @@ final class Watchdog {
 
     synchronized Grant grant() {
         return grant;
+    }
+
+    /** Returns the most that the service has granted at a time, which is about the TTL. */
+    synchronized long longestValidityMs() {
+        return longestValidityMs;
     }
 
     /** A grant counts from its request, so after a long wait, a renewal must confirm it before {@link #start}. */
@@ -163,6 +170,7 @@ final class Watchdog {
     synchronized void accept(Reply renewed) {
         poll(); // a late reply revives no lease
         grant = grant.renewedBy(renewed);
+        longestValidityMs = Math.max(longestValidityMs, grant.validityMs());
         lastError = null;
         planRenewal();
     }

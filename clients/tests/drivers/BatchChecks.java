@@ -1,3 +1,8 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import fencepost.BusyException;
 import fencepost.Fencepost;
 import fencepost.Lease;
@@ -15,23 +20,17 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
 
 /** How the Java client renews and takes many locks. */
 final class BatchChecks {
     private static final Options FOREVER = Options.waitForever();
     private static final Options SHORT_TTL = FOREVER.ttl(Duration.ofSeconds(6));
 
-    private final Fencepost locks;
-
-    private BatchChecks(Fencepost locks) {
-        this.locks = locks;
-    }
-
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(BatchChecks::new, args);
-    }
+    private final Fencepost locks = Processes.openClient();
 
     /** The test drops all replies once the lock "stall" is taken. */
+    @Test
     void stall() throws Exception {
         CountDownLatch losses = new CountDownLatch(300);
         lockEach(names("a", 300), SHORT_TTL.onLoss(loss -> losses.countDown()));
@@ -42,17 +41,19 @@ final class BatchChecks {
         locks.lock("stall", FOREVER);
         losses.await();
         int added = threads.getPeakThreadCount() - before;
-        Check.that(added <= 12, "the stall has needed " + added + " more threads");
+        assertTrue(added <= 12, "the stall has needed " + added + " more threads");
     }
 
     /** The test counts the requests. */
+    @Test
     void thousandLocks() throws Exception {
         try (Several all = locks.several(names("a", 1000), FOREVER.ttl(Duration.ofMinutes(10)))) {
-            Check.that(all.fence("a-999") > 0, "the last lock has no fence");
+            assertTrue(all.fence("a-999") > 0, "the last lock has no fence");
         }
     }
 
     /** Readers take their locks one by one, so each has a release of its own. */
+    @Test
     void stalledReleases() throws Exception {
         ProcessHandle service = ProcessHandle.current().children().findFirst().orElseThrow();
         Several all = locks.several(names("a", 1000), FOREVER.shared().ttl(Duration.ofMinutes(10)));
@@ -60,27 +61,29 @@ final class BatchChecks {
         int before = threads.getThreadCount();
         threads.resetPeakThreadCount();
 
-        Check.signal("STOP", service);
+        Processes.signal("STOP", service);
         long began = System.nanoTime();
         try {
             all.close();
         } finally {
-            Check.signal("CONT", service);
+            Processes.signal("CONT", service);
         }
         Duration took = Duration.ofNanos(System.nanoTime() - began);
         int added = threads.getPeakThreadCount() - before;
-        Check.that(added <= 40, "the releases have needed " + added + " more threads");
-        Check.that(took.toSeconds() < 15, "close has waited for each release in turn: " + took);
-        Check.eventually(() -> Check.cli("--json ls").strip().equals("[]"));
+        assertTrue(added <= 40, "the releases have needed " + added + " more threads");
+        assertTrue(took.toSeconds() < 15, "close has waited for each release in turn: " + took);
+        Threads.eventually(() -> Processes.cli("--json ls").strip().equals("[]"));
     }
 
     /** The test delays each reply, so the releases together take longer than one of them may, and than the TTL. */
+    @Test
     void slowReleases() throws Exception {
         locks.several(names("a", 100), FOREVER.shared().ttl(Duration.ofSeconds(8))).close();
         Runtime.getRuntime().halt(0); // closing the client would finish the releases
     }
 
     /** It needs virtual threads. The service is shared, so each request that is open has a connection. */
+    @Test
     void burst() throws Exception {
         Lease held = locks.lock("held", SHORT_TTL.checkManually());
         ExecutorService threads =
@@ -96,9 +99,10 @@ final class BatchChecks {
     }
 
     /** The test drops the reply to the first renewal, for which the client waits 10 s. */
+    @Test
     void hangingBatch() throws Exception {
         List<Lease> hung = lockEach(names("hung", 100), FOREVER.ttl(Duration.ofSeconds(36)));
-        Check.eventually(() -> Thread.getAllStackTraces().values().stream()
+        Threads.eventually(() -> Thread.getAllStackTraces().values().stream()
                 .anyMatch(stack -> List.of(stack).toString().contains("RenewalBatch.send")));
         try (Lease healthy = locks.lock("healthy", SHORT_TTL)) {
             Thread.sleep(7000);
@@ -107,6 +111,7 @@ final class BatchChecks {
     }
 
     /** Together they are beyond the service's limit of names, and the long ones beyond the client's limit of bytes. */
+    @Test
     void largeBatches() throws Exception {
         Options options = FOREVER.ttl(Duration.ofSeconds(12));
         CompletableFuture<LeaseLostException> loss = new CompletableFuture<>();
@@ -114,31 +119,33 @@ final class BatchChecks {
                 Several second = locks.several(names("b", 995), options)) {
             List<Lease> singles = lockEach(names("c", 10), options);
             locks.lock("broken", options.onLoss(loss::complete));
-            Check.cli("break broken");
-            Check.that(!loss.get().getMessage().contains("in time"), "the renewal has not reported the loss");
+            Processes.cli("break broken");
+            assertFalse(loss.get().getMessage().contains("in time"), "the renewal has not reported the loss");
             Thread.sleep(9000);
             singles.forEach(Lease::close);
         }
-        Check.equal(Check.cli("--json ls").strip(), "[]");
+        assertEquals("[]", Processes.cli("--json ls").strip());
     }
 
+    @Test
     void blockingCallbacks() throws Exception {
         CountDownLatch called = new CountDownLatch(50);
         lockEach(names("a", 50), FOREVER.maxHold(Duration.ofSeconds(3)).onLoss(loss -> {
             called.countDown();
             new CompletableFuture<>().join();
         }));
-        Check.eventually(() -> called.getCount() == 0);
+        Threads.eventually(() -> called.getCount() == 0);
     }
 
+    @Test
     void several() throws Exception {
         List<String> names = List.of("a", "b", "c");
         try (Lease blocker = locks.lock("b", FOREVER)) {
-            Check.equal(Check.fails(BusyException.class, () -> locks.several(names, Options.tryOnce())).lock(), "b");
+            assertEquals("b", assertThrows(BusyException.class, () -> locks.several(names, Options.tryOnce())).lock());
         }
         Options reading = Options.tryOnce().shared();
         try (Several first = locks.several(names, reading); Several second = locks.several(names, reading)) {
-            Check.fails(BusyException.class, () -> locks.lock("c", Options.tryOnce()));
+            assertThrows(BusyException.class, () -> locks.lock("c", Options.tryOnce()));
         }
         locks.several(names, Options.tryOnce()).close();
     }

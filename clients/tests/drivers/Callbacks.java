@@ -1,3 +1,5 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
 import java.util.ArrayList;
 import java.util.List;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
@@ -8,7 +10,7 @@ final class Callbacks {
     private Callbacks() {}
 
     /** Adds a callback to the open transaction. */
-    static void beforeCommit(Check.Step step) {
+    static void beforeCommit(Threads.Step step) {
         TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
             @Override
             public void beforeCommit(boolean isReadOnly) {
@@ -21,7 +23,7 @@ final class Callbacks {
      * Commits a transaction, and runs the step twice: in afterCommit, and in afterCompletion, as Spring does with a
      * {@code @TransactionalEventListener}.
      */
-    static void afterCommitOf(TransactionTemplate transactions, Check.Step step) {
+    static void afterCommitOf(TransactionTemplate transactions, Threads.Step step) {
         List<String> ended = new ArrayList<>(); // Spring only logs the errors of afterCompletion
         transactions.executeWithoutResult(transaction -> {
             TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
@@ -38,10 +40,10 @@ final class Callbacks {
                 }
             });
         });
-        Check.equal(ended, List.of("afterCommit", "afterCompletion"));
+        assertEquals(List.of("afterCommit", "afterCompletion"), ended);
     }
 
-    static void unchecked(Check.Step step) {
+    static void unchecked(Threads.Step step) {
         try {
             step.run();
         } catch (Exception error) {

@@ -59,7 +59,7 @@ class DatabaseCaller {
     void serve() throws Exception {
         for (String line = INPUT.readLine(); line != null; line = INPUT.readLine()) {
             JsonObject given = JsonParser.parseString(line).getAsJsonObject();
-            Check.onAnotherThread(() -> OUTPUT.println(run(given))).get();
+            Threads.onAnotherThread(() -> OUTPUT.println(run(given))).get();
         }
     }
 
@@ -142,7 +142,12 @@ class DatabaseCaller {
         if (step.has("sql")) {
             send(connection, step.get("sql").getAsString());
         } else if (step.has("swallow")) {
-            Check.fails(Exception.class, () -> send(connection, step.get("swallow").getAsString()));
+            try {
+                send(connection, step.get("swallow").getAsString());
+            } catch (SQLException | RuntimeException swallowed) {
+                return;
+            }
+            throw new AssertionError("the statement has not failed");
         } else if (step.has("throw")) {
             throw OWN_ERROR;
         } else {

@@ -102,7 +102,7 @@ final class Driver extends Thread {
         if (text(start, "do").equals("schedule")) {
             // `Job.close` may wait for the run, so we cannot await its return. It joins the job's thread only after it
             // has ended the rounds, and nothing else shows that from outside.
-            Check.eventually(() -> !isAlive() || List.of(getStackTrace()).toString().contains("Thread.join"));
+            Threads.eventually(() -> !isAlive() || List.of(getStackTrace()).toString().contains("Thread.join"));
         }
     }
 
@@ -146,7 +146,7 @@ final class Driver extends Thread {
             case "unstoppable":
                 return locks.once(name, String.class, options, lease -> {
                     report("held", Map.of());
-                    Check.eventually(() -> !steps.isEmpty());
+                    Threads.eventually(() -> !steps.isEmpty());
                     return text(steps.remove(), "result");
                 });
             case "unconvertible":

@@ -1,3 +1,6 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import fencepost.FencedRow;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
@@ -17,6 +20,7 @@ import javax.persistence.EntityManager;
 import javax.persistence.EntityManagerFactory;
 import javax.persistence.Id;
 import javax.persistence.PersistenceContext;
+import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.dao.DataAccessException;
 import org.springframework.jdbc.core.JdbcTemplate;
@@ -26,8 +30,8 @@ import org.springframework.transaction.PlatformTransactionManager;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** What fenced does with the features of Spring and JPA. {@link SpringChecks} loads this bean. */
-final class FencedChecks {
+/** What fenced does with the features of Spring and JPA. */
+final class FencedChecks extends SpringApplication {
     private static final List<FencedRow> ROWS = List.of(FencedRow.of("orders/1001", "orders").key("id", 1001));
 
     @Autowired Fencepost locks;
@@ -37,15 +41,16 @@ final class FencedChecks {
     @Autowired OrderRepository orders;
     @Autowired JdbcTemplate db;
 
-    void run() throws Exception {
+    @Test
+    void features() throws Exception {
         // As with open-in-view, the request has read the order before another holder changes it.
         EntityManagerHolder request = new EntityManagerHolder(factory.createEntityManager());
         TransactionSynchronizationManager.bindResource(factory, request);
-        Check.equal(orders.findById(1001).orElseThrow().total, 100);
-        Check.onAnotherThread(() -> addOne(() -> {})).get();
+        assertEquals(100, orders.findById(1001).orElseThrow().total);
+        Threads.onAnotherThread(() -> addOne(() -> {})).get();
         addOne(() -> {});
-        Check.equal(total(), 102);
-        Check.equal(TransactionSynchronizationManager.unbindResource(factory), request);
+        assertEquals(102, total());
+        assertEquals(request, TransactionSynchronizationManager.unbindResource(factory));
 
         addOne(() -> TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
             @Override
@@ -53,43 +58,46 @@ final class FencedChecks {
                 throw new IllegalStateException("the mail server is down");
             }
         }));
-        Check.equal(total(), 103);
+        assertEquals(103, total());
 
-        FencepostException rolledBack = Check.fails(FencepostException.class, () -> {
+        FencepostException rolledBack = assertThrows(FencepostException.class, () -> {
             addOne(() -> transactions.executeWithoutResult(inner -> inner.setRollbackOnly()));
         });
-        Check.equal(rolledBack.code(), "aborted");
-        Check.equal(total(), 103);
+        assertEquals("aborted", rolledBack.code());
+        assertEquals(103, total());
 
         // Callbacks before the commit belong to the work.
-        Runnable swallowError = () -> Check.fails(DataAccessException.class, () -> db.execute("SELECT 1 / 0"));
+        Runnable swallowError = () -> assertThrows(DataAccessException.class, () -> db.execute("SELECT 1 / 0"));
         Runnable markRollback = () -> transactions.executeWithoutResult(inner -> inner.setRollbackOnly());
-        Check.equal(Check.fails(FencepostException.class, () -> addOneByJdbc(swallowError)).code(), "aborted");
-        Check.equal(Check.fails(FencepostException.class, () -> addOneByJdbc(markRollback)).code(), "aborted");
-        Check.equal(Check.fails(FencepostException.class, () -> addOne(beforeCommit(markRollback))).code(), "aborted");
-        Check.equal(total(), 103);
+        assertEquals("aborted", assertThrows(FencepostException.class, () -> addOneByJdbc(swallowError)).code());
+        assertEquals("aborted", assertThrows(FencepostException.class, () -> addOneByJdbc(markRollback)).code());
+        assertEquals("aborted",
+                assertThrows(FencepostException.class, () -> addOne(beforeCommit(markRollback))).code());
+        assertEquals(103, total());
         addOne(beforeCommit(() -> orders.findById(1001).orElseThrow().total++));
-        Check.equal(total(), 105);
+        assertEquals(105, total());
 
         // Spring only logs the error of this callback, and the server would answer its COMMIT with a silent rollback.
         List<String> mails = new ArrayList<>();
         Runnable failLate = beforeCompletion(() -> db.execute("SELECT 1 / 0"), () -> mails.add("sent"));
-        Check.equal(Check.fails(FencepostException.class, () -> addOneByJdbc(failLate)).code(), "aborted");
-        Check.equal(Check.fails(FencepostException.class, () -> addOne(failLate)).code(), "aborted");
-        Check.equal(mails, List.of());
+        assertEquals("aborted", assertThrows(FencepostException.class, () -> addOneByJdbc(failLate)).code());
+        assertEquals("aborted", assertThrows(FencepostException.class, () -> addOne(failLate)).code());
+        assertEquals(List.of(), mails);
         addOneByJdbc(beforeCompletion(() -> db.update("UPDATE orders SET total = total + 1"), () -> mails.add("sent")));
-        Check.equal(mails, List.of("sent"));
-        Check.equal(total(), 107);
+        assertEquals(List.of("sent"), mails);
+        assertEquals(107, total());
     }
 
+    @Test
     void afterCommit() {
         AtomicInteger expected = new AtomicInteger(100);
         Callbacks.afterCommitOf(transactions, () -> {
             addOne(() -> {});
             addOneByJdbc(() -> {});
-            Check.fails(ArithmeticException.class, () -> addOne(() -> Math.floorDiv(1, 0)));
-            Check.fails(InvalidRequestException.class, () -> addOne(() -> Callbacks.unchecked(() -> addOne(() -> {}))));
-            Check.onAnotherThread(() -> Check.equal(total(), expected.addAndGet(2))).get();
+            assertThrows(ArithmeticException.class, () -> addOne(() -> Math.floorDiv(1, 0)));
+            assertThrows(InvalidRequestException.class,
+                    () -> addOne(() -> Callbacks.unchecked(() -> addOne(() -> {}))));
+            Threads.onAnotherThread(() -> assertEquals(expected.addAndGet(2), total())).get();
         });
 
         TransactionTemplate jdbc = new TransactionTemplate();
@@ -97,13 +105,13 @@ final class FencedChecks {
         Callbacks.afterCommitOf(jdbc, () -> {
             addOneByJdbc(() -> {});
             addOneByJdbc(() -> {}); // by now Spring may report no transaction, although it would still join the old one
-            Check.onAnotherThread(() -> Check.equal(total(), expected.addAndGet(2))).get();
+            Threads.onAnotherThread(() -> assertEquals(expected.addAndGet(2), total())).get();
         });
 
-        Check.fails(InvalidRequestException.class, () -> transactions.executeWithoutResult(open -> {
+        assertThrows(InvalidRequestException.class, () -> transactions.executeWithoutResult(open -> {
             Callbacks.beforeCommit(() -> addOne(() -> {}));
         }));
-        Check.equal(total(), 108);
+        assertEquals(108, total());
     }
 
     private static Runnable beforeCompletion(Runnable callback, Runnable afterCommit) {

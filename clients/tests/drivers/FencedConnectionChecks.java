@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import fencepost.FencedRow;
 import fencepost.FencedWork;
 import fencepost.Fencepost;
@@ -14,6 +18,7 @@ import java.sql.SQLException;
 import java.sql.Savepoint;
 import java.util.List;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 import org.postgresql.PGConnection;
 import org.postgresql.ds.PGSimpleDataSource;
 
@@ -22,21 +27,17 @@ final class FencedConnectionChecks {
     private static final List<FencedRow> ROWS = List.of(FencedRow.of("orders/1001", "orders").key("id", 1001));
 
     private final PGSimpleDataSource pool = new PGSimpleDataSource();
-    private final Fencepost locks;
+    private final Fencepost locks = Processes.openClient();
 
     private interface Use {
         void of(Connection connection) throws SQLException;
     }
 
-    private FencedConnectionChecks(Fencepost locks) {
-        this.locks = locks;
+    FencedConnectionChecks() {
         pool.setUrl("jdbc:" + System.getenv("DATABASE_URL"));
     }
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(FencedConnectionChecks::new, args);
-    }
-
+    @Test
     void endings() throws Exception {
         abortsAndCommitsNothing(db -> {
             db.rollback();
@@ -49,34 +50,35 @@ final class FencedConnectionChecks {
         for (Use ending : endings) {
             abortsAndCommitsNothing(db -> {
                 write(db);
-                Check.fails(SQLException.class, () -> ending.of(db));
+                assertThrows(SQLException.class, () -> ending.of(db));
                 return write(db);
             });
         }
         abortsAndCommitsNothing(db -> {
-            Check.fails(SQLException.class, db::commit);
+            assertThrows(SQLException.class, db::commit);
             throw new IllegalStateException("the work's own error");
         });
         String message = abortsAndCommitsNothing(db -> {
-            Check.fails(SQLException.class, db::commit);
+            assertThrows(SQLException.class, db::commit);
             db.close();
             return null;
         });
-        Check.that(message.contains("has called commit"), message);
+        assertTrue(message.contains("has called commit"), message);
 
         locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
             db.setAutoCommit(false);
             Savepoint savepoint = db.setSavepoint();
             write(db);
             db.rollback(savepoint);
-            Check.that(db.unwrap(PGConnection.class).getBackendPID() > 0 && db.equals(db), "it is no usual connection");
+            assertTrue(db.unwrap(PGConnection.class).getBackendPID() > 0 && db.equals(db), "it is no usual connection");
             return write(db);
         });
-        Check.equal(committedWrites(), 1);
+        assertEquals(1, committedWrites());
     }
 
+    @Test
     void rollbacks() throws Exception {
-        Check.fails(ArithmeticException.class, () -> locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
+        assertThrows(ArithmeticException.class, () -> locks.fenced(pool, ROWS, Options.tryOnce(), db -> {
             try {
                 return db.createStatement().execute("SELECT 1 / 0");
             } catch (SQLException error) {
@@ -86,14 +88,14 @@ final class FencedConnectionChecks {
                 throw new ArithmeticException("the work's own error");
             }
         }));
-        Check.equal(committedWrites(), 0);
+        assertEquals(0, committedWrites());
 
         String message = abortsAndCommitsNothing(db -> {
             write(db);
             db.rollback();
             return write(db);
         });
-        Check.that(message.contains("has called rollback"), message);
+        assertTrue(message.contains("has called rollback"), message);
         abortsAndCommitsNothing(db -> {
             db.rollback();
             write(db);
@@ -101,6 +103,7 @@ final class FencedConnectionChecks {
         });
     }
 
+    @Test
     void sharedConnection() throws Exception {
         TransactionLock lock = TransactionLock.of("a");
         Connection connection = pool.getConnection();
@@ -108,10 +111,10 @@ final class FencedConnectionChecks {
         connection.setAutoCommit(false);
 
         lock.take(connection, Options.tryOnce());
-        Check.fails(InvalidRequestException.class, () -> locks.fenced(shared, ROWS, Options.tryOnce(), this::write));
+        assertThrows(InvalidRequestException.class, () -> locks.fenced(shared, ROWS, Options.tryOnce(), this::write));
         Connection rival = pool.getConnection();
         rival.setAutoCommit(false);
-        Check.equal(Check.fails(FencepostException.class, () -> lock.take(rival, Options.tryOnce())).code(), "busy");
+        assertEquals("busy", assertThrows(FencepostException.class, () -> lock.take(rival, Options.tryOnce())).code());
         connection.commit();
 
         // Neither what a pool sends to set up a connection, nor a lock of the session, is lost by a commit.
@@ -120,14 +123,14 @@ final class FencedConnectionChecks {
         connection.createStatement().execute("SELECT pg_advisory_lock(7)");
         connection.commit();
         locks.fenced(shared, ROWS, Options.tryOnce(), this::write);
-        Check.equal(committedWrites(), 2);
+        assertEquals(2, committedWrites());
     }
 
     private String abortsAndCommitsNothing(FencedWork<?, RuntimeException> work) throws SQLException {
-        Check.Step call = () -> locks.fenced(pool, ROWS, Options.tryOnce(), work);
-        FencepostException error = Check.fails(FencepostException.class, call);
-        Check.equal(committedWrites(), 0);
-        Check.equal(error.code(), "aborted");
+        Threads.Step call = () -> locks.fenced(pool, ROWS, Options.tryOnce(), work);
+        FencepostException error = assertThrows(FencepostException.class, call::run);
+        assertEquals(0, committedWrites());
+        assertEquals("aborted", error.code());
         return error.getMessage();
     }
 
@@ -156,7 +159,7 @@ final class FencedConnectionChecks {
         return new PGSimpleDataSource() {
             @Override
             public Connection getConnection() {
-                return (Connection) Proxy.newProxyInstance(Check.class.getClassLoader(), types, ignoreClose);
+                return (Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), types, ignoreClose);
             }
         };
     }

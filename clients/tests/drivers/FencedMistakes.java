@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import fencepost.BusyException;
 import fencepost.FencedRow;
 import fencepost.Fencepost;
@@ -11,39 +15,41 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
+import org.junit.jupiter.api.Test;
 import org.postgresql.ds.PGSimpleDataSource;
 
-/** What fenced does before the work begins. The arguments are a database, and the statements that reset it. */
+/** What fenced does before the work begins. The statements in {@code RESET} reset the database. */
 final class FencedMistakes {
     private static final FencedRow ORDER = FencedRow.of("orders/1001", "orders").key("id", 1001);
     private static final Options WAIT = Options.waitAtMost(Duration.ofSeconds(20));
     private static final PGSimpleDataSource POOL = new PGSimpleDataSource();
 
-    public static void main(String[] args) throws Exception {
-        POOL.setUrl(args[0]);
+    @Test
+    void beforeTheWork() throws Exception {
+        POOL.setUrl("jdbc:" + Shop.URL);
         try (Fencepost locks = open("memory:first")) {
             refuseWrongRows(locks);
             stopAtInterrupt(locks);
             comeLate(locks);
             try (Lease outer = locks.lock("orders/1001", WAIT)) {
                 Options briefly = Options.waitAtMost(Duration.ofMillis(300));
-                Check.fails(BusyException.class, () -> locks.fenced(POOL, List.of(ORDER), briefly, db -> 0));
+                assertThrows(BusyException.class, () -> locks.fenced(POOL, List.of(ORDER), briefly, db -> 0));
             }
         }
         try (Fencepost locks = open("memory:second"); Connection other = POOL.getConnection()) {
-            Check.equal(Check.fails(FencepostException.class, () -> fence(locks, ORDER)).code(), "foreign-fence");
-            other.createStatement().execute(args[1]);
+            assertEquals("foreign-fence", assertThrows(FencepostException.class, () -> fence(locks, ORDER)).code());
+            other.createStatement().execute(System.getenv("RESET"));
             fence(locks, ORDER);
         }
     }
 
     private static void refuseWrongRows(Fencepost locks) {
         FencedRow keyless = FencedRow.of("orders/1001", "orders");
-        Check.fails(InvalidRequestException.class, () -> ORDER.key("id", 2));
-        Check.fails(InvalidRequestException.class, () -> keyless.key("id", 9007199254740993d));
+        assertThrows(InvalidRequestException.class, () -> ORDER.key("id", 2));
+        assertThrows(InvalidRequestException.class, () -> keyless.key("id", 9007199254740993d));
         for (FencedRow row : List.of(keyless.key("orderId", 1), FencedRow.of("orders/1", "Orders").key("id", 1))) {
-            String message = Check.fails(InvalidRequestException.class, () -> fence(locks, row)).getMessage();
-            Check.that(message.contains("as the database spells them"), message);
+            String message = assertThrows(InvalidRequestException.class, () -> fence(locks, row)).getMessage();
+            assertTrue(message.contains("as the database spells them"), message);
         }
     }
 
@@ -51,11 +57,11 @@ final class FencedMistakes {
         try (Connection paused = POOL.getConnection()) {
             paused.createStatement().execute("BEGIN; SELECT FROM orders FOR UPDATE");
             Thread main = Thread.currentThread();
-            Check.onAnotherThread(() -> {
+            Threads.onAnotherThread(() -> {
                 Thread.sleep(1500);
                 main.interrupt();
             });
-            Check.fails(InterruptedException.class, () -> fence(locks, ORDER));
+            assertThrows(InterruptedException.class, () -> fence(locks, ORDER));
         }
     }
 
@@ -67,15 +73,15 @@ final class FencedMistakes {
             public Connection getConnection() throws SQLException {
                 locks.testing().endLease("orders/1001");
                 try {
-                    Check.onAnotherThread(() -> fence(locks, ORDER)).get();
+                    Threads.onAnotherThread(() -> fence(locks, ORDER)).get();
                 } catch (Exception error) {
                     throw new AssertionError(error);
                 }
                 return POOL.getConnection();
             }
         };
-        Check.equal(Check.fails(StaleException.class, () -> locks.fenced(slow, List.of(ORDER), WAIT, db -> 0)).code(),
-                "stale");
+        assertEquals("stale",
+                assertThrows(StaleException.class, () -> locks.fenced(slow, List.of(ORDER), WAIT, db -> 0)).code());
     }
 
     private static void fence(Fencepost locks, FencedRow row) throws Exception {

@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.CommitUnknownException;
 import fencepost.FencedRow;
@@ -20,23 +24,17 @@ import java.util.List;
 import java.util.TimeZone;
 import java.util.UUID;
 import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
 import org.postgresql.util.PGInterval;
 
 /** What fenced sends to the database. With Spring on the class path, it does so in Spring's transactions. */
 final class FencedStepChecks {
-    private final Fencepost locks;
+    private final Fencepost locks = Processes.openClient();
 
     /** The row's key is {@code value} in Java, and {@code literal} in SQL. */
     private record Key(String type, String literal, Object value) {}
 
-    private FencedStepChecks(Fencepost locks) {
-        this.locks = locks;
-    }
-
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(FencedStepChecks::new, args);
-    }
-
+    @Test
     void requests() throws Exception {
         Shop.createOrders("orders/{id}");
         Wire wire = new Wire();
@@ -52,14 +50,15 @@ final class FencedStepChecks {
     }
 
     /** The driver sends a statement differently after its fifth use. */
-    static void countRequests(Wire wire, Check.Step call) throws Exception {
+    static void countRequests(Wire wire, Threads.Step call) throws Exception {
         for (int turn = 0; turn < 7; turn++) {
             wire.requests.set(0);
             call.run();
-            Check.equal(wire.requests.get(), 3);
+            assertEquals(3, wire.requests.get());
         }
     }
 
+    @Test
     void cuts() throws Exception {
         Shop.createOrders("orders/{id}");
         Wire wire = new Wire();
@@ -71,7 +70,7 @@ final class FencedStepChecks {
     }
 
     /** {@code addOne} is a call that adds 1 to the first order. */
-    static void cutEachRequest(Wire wire, Check.Step addOne) throws Exception {
+    static void cutEachRequest(Wire wire, Threads.Step addOne) throws Exception {
         addOne.run();
         wire.cutAt(0, null);
         addOne.run();
@@ -81,18 +80,19 @@ final class FencedStepChecks {
             for (Wire.Cut cut : Wire.Cut.values()) {
                 int before = Shop.total(1);
                 wire.cutAt(request, cut);
-                Exception error = Check.fails(Exception.class, addOne);
+                Exception error = assertThrows(Exception.class, addOne::run);
                 wire.cutAt(0, null);
                 addOne.run(); // it also waits until the server has ended the transaction that was cut
 
                 String report = cut + " at request " + request + ": " + error;
                 int committed = Shop.total(1) - before - 1;
-                Check.that(error instanceof CommitUnknownException == (request == requests), report);
-                Check.that(committed == 0 || committed == 1 && error instanceof CommitUnknownException, report);
+                assertTrue(error instanceof CommitUnknownException == (request == requests), report);
+                assertTrue(committed == 0 || committed == 1 && error instanceof CommitUnknownException, report);
             }
         }
     }
 
+    @Test
     void keys() throws Exception {
         TimeZone.setDefault(TimeZone.getTimeZone("Asia/Kolkata"));
         UUID uuid = UUID.randomUUID();
@@ -153,10 +153,11 @@ final class FencedStepChecks {
             locks.fenced(pool, List.of(all), Shop.WAIT, db -> 0);
         }
         List<FencedRow> other = List.of(keyless.key("%5", new byte[] {0}));
-        Check.equal(Check.fails(FencepostException.class, () -> locks.fenced(pool, other, Shop.WAIT, db -> 0)).code(),
-                "missing-row");
+        assertEquals("missing-row",
+                assertThrows(FencepostException.class, () -> locks.fenced(pool, other, Shop.WAIT, db -> 0)).code());
     }
 
+    @Test
     void driverOptions() throws Exception {
         Shop.createOrders("orders/{id}");
         List<String> options = List.of("preferQueryMode=simple", "autosave=always&cleanupSavepoints=true",
@@ -168,22 +169,23 @@ final class FencedStepChecks {
                 Shop.addOne(db, 1);
                 return Shop.ask(db, "SHOW transaction_isolation");
             });
-            Check.equal(level, option.contains("serializable") ? "serializable" : usual);
+            assertEquals(option.contains("serializable") ? "serializable" : usual, level);
         }
-        Check.equal(Shop.total(1), options.size());
+        assertEquals(options.size(), Shop.total(1));
     }
 
+    @Test
     void oldTable() throws Exception {
         Shop.createOrders("orders/{id}");
         Shop.send("DROP FUNCTION " + Shop.send("SELECT string_agg(oid::regprocedure::text, ', ') FROM pg_proc "
                 + "WHERE proname ~ '^fencepost_(advance_rows|begin_work|check_rows)$'"));
 
         HikariDataSource pool = Shop.pool(Shop.URL, 1);
-        Check.Step call = () -> locks.fenced(pool, List.of(Shop.order(1)), Shop.WAIT, db -> Shop.addOne(db, 1));
-        String message = Check.fails(InvalidRequestException.class, call).getMessage();
-        Check.that(message.matches("orders is not a strict table.*`fencepost fence-table --strict orders`.*"), message);
+        Threads.Step call = () -> locks.fenced(pool, List.of(Shop.order(1)), Shop.WAIT, db -> Shop.addOne(db, 1));
+        String message = assertThrows(InvalidRequestException.class, call::run).getMessage();
+        assertTrue(message.matches("orders is not a strict table.*`fencepost fence-table --strict orders`.*"), message);
         FencepostSchema.of(Shop.URL).fenceTable("orders", "orders/{id}");
         call.run();
-        Check.equal(Shop.total(1), 1);
+        assertEquals(1, Shop.total(1));
     }
 }

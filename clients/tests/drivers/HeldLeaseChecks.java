@@ -1,3 +1,8 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.BusyException;
 import fencepost.FencedRow;
@@ -17,6 +22,7 @@ import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 
 /** Calls of fenced under a lease that the caller already holds. */
 final class HeldLeaseChecks {
@@ -25,39 +31,36 @@ final class HeldLeaseChecks {
         throw new AssertionError("the work has run");
     };
 
-    private final Fencepost locks;
+    private final Fencepost locks = Processes.openClient();
     private final HikariDataSource pool = Shop.pool(Shop.URL, 2);
 
-    private HeldLeaseChecks(Fencepost locks) {
-        this.locks = locks;
+    HeldLeaseChecks() {
         Shop.createOrders("orders/{id}");
     }
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(HeldLeaseChecks::new, args);
-    }
-
+    @Test
     void holders() throws Exception {
         try (Several both = locks.several(List.of("orders/1", "orders/2"), Shop.WAIT)) {
             List<FencedRow> rows = List.of(Shop.order(2), Shop.order(1));
             locks.fenced(pool, rows, Shop.WAIT.lease(both), db -> Shop.addOne(db, 1) + Shop.addOne(db, 2));
-            Check.equal(Shop.send("SELECT fence FROM orders WHERE id = 2"), Long.toString(both.fence("orders/2")));
-            Check.equal(locks.holders("orders/1").size(), 1);
+            assertEquals(Long.toString(both.fence("orders/2")), Shop.send("SELECT fence FROM orders WHERE id = 2"));
+            assertEquals(1, locks.holders("orders/1").size());
         }
         CompletableFuture<Object> done = new CompletableFuture<>();
         try (Job job = locks.schedule("orders/1", "* * * * * *", run -> done.complete(done.isDone() || addOne(run)))) {
             done.get();
         }
-        Check.equal(List.of(Shop.total(1), Shop.total(2)), List.of(2, 1));
+        assertEquals(List.of(2, 1), List.of(Shop.total(1), Shop.total(2)));
     }
 
     /** With so long a TTL, the first leader doesn't learn of its loss. */
+    @Test
     void deposedLeader() throws Exception {
         Leadership first = locks.campaign("orders/1", "first", Shop.WAIT.ttl(Duration.ofHours(1)).onLoss(loss -> {}));
-        StaleException duringWork = Check.fails(StaleException.class, () -> {
+        StaleException duringWork = assertThrows(StaleException.class, () -> {
             locks.fenced(pool, FIRST, Shop.WAIT.lease(first), db -> {
-                Check.cli("break orders/1");
-                Check.onAnotherThread(() -> {
+                Processes.cli("break orders/1");
+                Threads.onAnotherThread(() -> {
                     try (Leadership second = locks.campaign("orders/1", "second", Shop.WAIT)) {
                         addOne(second);
                     }
@@ -65,14 +68,15 @@ final class HeldLeaseChecks {
                 return Shop.addOne(db, 1);
             });
         });
-        Check.that(!duringWork.getMessage().contains("repeat"), duringWork.getMessage());
+        assertFalse(duringWork.getMessage().contains("repeat"), duringWork.getMessage());
 
-        Check.Step again = () -> locks.fenced(pool, FIRST, Shop.WAIT.lease(first), NO_WORK);
-        Check.equal(Check.fails(StaleException.class, again).code(), "stale");
-        Check.equal(Shop.total(1), 1);
+        Threads.Step again = () -> locks.fenced(pool, FIRST, Shop.WAIT.lease(first), NO_WORK);
+        assertEquals("stale", assertThrows(StaleException.class, again::run).code());
+        assertEquals(1, Shop.total(1));
     }
 
     /** Through one pool, the calls wait in the client, and through two, in the database. */
+    @Test
     void overlaps() throws Exception {
         List<DataSource> pools = List.of(pool, Shop.pool(Shop.URL, 2));
         try (Lease lease = locks.lock("orders/1", Shop.WAIT)) {
@@ -81,17 +85,18 @@ final class HeldLeaseChecks {
                     locks.fenced(pools.get(user % 2), FIRST, Shop.WAIT.lease(lease), db -> Shop.addOne(db, 1));
                 }
             });
-            Check.equal(Shop.total(1), 60);
+            assertEquals(60, Shop.total(1));
 
             locks.fenced(pool, FIRST, Shop.WAIT.lease(lease), db -> {
-                Shop.together(2, user -> Check.equal(Check.fails(BusyException.class, () -> {
+                Shop.together(2, user -> assertEquals("orders/1", assertThrows(BusyException.class, () -> {
                     locks.fenced(pools.get(user % 2), FIRST, Options.tryOnce().lease(lease), NO_WORK);
-                }).lock(), "orders/1"));
+                }).lock()));
                 return null;
             });
         }
     }
 
+    @Test
     void refusals() throws Exception {
         try (Lease lease = locks.lock("orders/1", Shop.WAIT)) {
             Options under = Shop.WAIT.lease(lease);
@@ -106,7 +111,7 @@ final class HeldLeaseChecks {
             refuses("only fenced", () -> locks.several(List.of("a", "b"), Shop.WAIT.setup(db -> {})));
             addOne(lease);
             lease.close();
-            Check.fails(StaleException.class, () -> locks.fenced(pool, FIRST, under, NO_WORK));
+            assertThrows(StaleException.class, () -> locks.fenced(pool, FIRST, under, NO_WORK));
         }
         for (Options together : List.of(Shop.WAIT.shared(), Shop.WAIT.permits(1, 2))) {
             try (Lease lease = locks.lock("orders/1", together)) {
@@ -118,12 +123,13 @@ final class HeldLeaseChecks {
         }
         try (Fencepost plain = Fencepost.open(System.getenv("FENCEPOST_STORE").replace("?fence=clock", ""));
                 Lease lease = plain.lock("orders/3", Shop.WAIT)) {
-            Check.Step call = () -> plain.fenced(pool, List.of(Shop.order(3)), Shop.WAIT.lease(lease), NO_WORK);
-            Check.equal(Check.fails(FencepostException.class, call).code(), "unsupported");
+            Threads.Step call = () -> plain.fenced(pool, List.of(Shop.order(3)), Shop.WAIT.lease(lease), NO_WORK);
+            assertEquals("unsupported", assertThrows(FencepostException.class, call::run).code());
         }
     }
 
     /** An interrupt would close the socket of a virtual thread, which would then not learn the outcome. */
+    @Test
     void lossDuringCommit() throws Exception {
         Shop.send("CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql "
                 + "AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END'; "
@@ -134,20 +140,20 @@ final class HeldLeaseChecks {
                 String name = "orders/" + id;
                 Shop.ask(gate, "SELECT pg_advisory_xact_lock(1)");
                 CompletableFuture<Thread> holder = new CompletableFuture<>();
-                Future<?> call = Check.onAnotherThread(() -> {
+                Future<?> call = Threads.onAnotherThread(() -> {
                     holder.complete(Thread.currentThread());
                     Options options = id == 1
                             ? Shop.WAIT.lease(memory.lock(name, Shop.WAIT))
                             : Shop.WAIT.lease(memory.several(List.of(name, "other"), Shop.WAIT));
                     memory.fenced(pool, List.of(Shop.order(id)), options, db -> Shop.addOne(db, id));
-                    Check.that(Thread.interrupted(), "the loss has not interrupted the holder after the commit");
+                    assertTrue(Thread.interrupted(), "the loss has not interrupted the holder after the commit");
                 });
-                Check.eventually(Shop::hasWaiter);
+                Threads.eventually(Shop::hasWaiter);
                 memory.testing().endLease(name);
-                Check.that(!holder.get().isInterrupted(), "the loss has interrupted the commit");
+                assertFalse(holder.get().isInterrupted(), "the loss has interrupted the commit");
                 gate.rollback();
                 call.get();
-                Check.equal(Shop.total(id), 1);
+                assertEquals(1, Shop.total(id));
             }
         }
     }
@@ -156,8 +162,8 @@ final class HeldLeaseChecks {
         return locks.fenced(pool, FIRST, Shop.WAIT.lease(lease), db -> Shop.addOne(db, 1)) == 1;
     }
 
-    private static void refuses(String reason, Check.Step call) {
-        String message = Check.fails(InvalidRequestException.class, call).getMessage();
-        Check.that(message.contains(reason), message);
+    private static void refuses(String reason, Threads.Step call) {
+        String message = assertThrows(InvalidRequestException.class, call::run).getMessage();
+        assertTrue(message.contains(reason), message);
     }
 }

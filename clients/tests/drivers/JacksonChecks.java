@@ -1,3 +1,6 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import com.fasterxml.jackson.annotation.JsonIgnore;
 import com.fasterxml.jackson.annotation.JsonProperty;
 import com.fasterxml.jackson.databind.JsonNode;
@@ -15,6 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.UUID;
+import org.junit.jupiter.api.Test;
 
 /** Checks the results of {@code once} with the program's ObjectMapper. */
 final class JacksonChecks {
@@ -36,9 +40,8 @@ final class JacksonChecks {
         @JsonIgnore public List<String> orders = new ArrayList<>();
     }
 
-    private JacksonChecks() {}
-
-    public static void main(String[] args) throws Exception {
+    @Test
+    void results() throws Exception {
         ObjectMapper mapper = new ObjectMapper();
         Fencepost locks = Fencepost.builder("memory:results").jackson(mapper).open();
         Paid paid = new Paid(new BigDecimal("12.50"));
@@ -65,17 +68,17 @@ final class JacksonChecks {
             }
         };
         locks.once("customer", Customer.class, Options.tryOnce(), lease -> customer);
-        Check.equal(locks.once("customer", Customer.class, Options.tryOnce(), lease -> null).name, "Ann");
+        assertEquals("Ann", locks.once("customer", Customer.class, Options.tryOnce(), lease -> null).name);
 
         // A host without Jackson finds Jackson's text, under the same payload.
         Options options = Options.tryOnce().payload(paid);
         locks.once("key", Charge.class, options, lease -> paid);
         Object stored = Fencepost.open("memory:results").once("key", Object.class, options, lease -> null);
-        Check.equal(stored, Map.of("kind", "paid", "sum_eur", paid.sum()));
+        assertEquals(Map.of("kind", "paid", "sum_eur", paid.sum()), stored);
 
         for (Class<?> type : List.of(Note.class, Unreadable.class, Payment.class, List.class)) {
             ResultChecks.expectRefused(locks, type);
         }
-        Check.fails(InvalidRequestException.class, () -> Fencepost.builder("memory:results").jackson("text").open());
+        assertThrows(InvalidRequestException.class, () -> Fencepost.builder("memory:results").jackson("text").open());
     }
 }

@@ -1,3 +1,8 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import fencepost.Fencepost;
 import fencepost.Job;
 import fencepost.Lease;
@@ -7,6 +12,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
+import org.junit.jupiter.api.Test;
 
 /** What becomes of work that outlasts its lease or its caller's thread, on a store in memory. */
 final class LateWorkChecks {
@@ -16,73 +22,73 @@ final class LateWorkChecks {
 
     private final Fencepost locks = Fencepost.open("memory:late");
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        LateWorkChecks.class.getDeclaredMethod(args[0]).invoke(new LateWorkChecks());
-    }
-
+    @Test
     void stalls() throws Exception {
         List<String> own = List.of("first");
-        Check.that(own == locks.once("a", Object.class, NOW.payload("12 EUR"), lease -> {
+        assertTrue(own == locks.once("a", Object.class, NOW.payload("12 EUR"), lease -> {
             locks.testing().advance(STALL);
             Thread.sleep(1); // an interrupt would end the work here
             return own;
         }), "the worker gets its own object");
-        Check.equal(locks.once("a", Object.class, NOW.payload("12 EUR"), lease -> "again"), own);
+        assertEquals(own, locks.once("a", Object.class, NOW.payload("12 EUR"), lease -> "again"));
 
-        Check.equal(locks.once("b", String.class, NOW, lease -> {
+        assertEquals("rival", locks.once("b", String.class, NOW, lease -> {
             locks.testing().advance(STALL);
-            Check.onAnotherThread(() -> locks.once("b", String.class, NOW, rival -> "rival")).get();
+            Threads.onAnotherThread(() -> locks.once("b", String.class, NOW, rival -> "rival")).get();
             return "late";
-        }), "rival");
-        Check.equal(retry("b"), "rival");
+        }));
+        assertEquals("rival", retry("b"));
     }
 
+    @Test
     void earlyReturns() throws Exception {
-        Check.fails(LeaseLostException.class, () -> locks.once("a", String.class, NOW, lease -> {
+        assertThrows(LeaseLostException.class, () -> locks.once("a", String.class, NOW, lease -> {
             locks.testing().endLease("once/a");
-            Check.that(Thread.interrupted(), "a broken lease interrupts the work");
+            assertTrue(Thread.interrupted(), "a broken lease interrupts the work");
             return "half";
         }));
-        Check.fails(LeaseLostException.class, () -> locks.once("b", String.class, NOW, lease -> {
+        assertThrows(LeaseLostException.class, () -> locks.once("b", String.class, NOW, lease -> {
             locks.testing().advance(STALL);
-            Check.fails(LeaseLostException.class, lease::check);
+            assertThrows(LeaseLostException.class, lease::check);
             return "half";
         }));
-        Check.fails(LeaseLostException.class, () -> locks.once("c", String.class, NOW.onLoss(loss -> {}), lease -> {
+        assertThrows(LeaseLostException.class, () -> locks.once("c", String.class, NOW.onLoss(loss -> {}), lease -> {
             locks.testing().advance(STALL);
             return "half";
         }));
-        Check.fails(InterruptedException.class, () -> locks.once("d", String.class, NOW, this::returnInterrupted));
+        assertThrows(InterruptedException.class, () -> locks.once("d", String.class, NOW, this::returnInterrupted));
         for (String key : List.of("a", "b", "c", "d")) {
-            Check.equal(retry(key), "again");
+            assertEquals("again", retry(key));
         }
 
         locks.once("e", String.class, NOW.succeedAfterStop(), this::returnInterrupted);
-        Check.that(Thread.interrupted(), "the caller keeps its interrupt");
-        Check.equal(retry("e"), "returned");
+        assertTrue(Thread.interrupted(), "the caller keeps its interrupt");
+        assertEquals("returned", retry("e"));
     }
 
+    @Test
     void tenants() throws Exception {
         for (int number = 0; number < 20; number++) {
             String tenant = "tenant " + number;
-            Check.onAnotherThread(() -> {
+            Threads.onAnotherThread(() -> {
                 TENANT.set(tenant);
                 CompletableFuture<String> work = new CompletableFuture<>();
                 CompletableFuture<String> seen = locks.withLock("a", NOW, lease -> work).thenApply(any -> TENANT.get());
                 CompletableFuture<String> copy = new CompletableFuture<>();
                 seen.thenAccept(copy::complete); // a thread that waits for `seen` itself could run that stage
                 work.complete("");
-                Check.equal(copy.get(), tenant);
+                assertEquals(tenant, copy.get());
 
                 CompletableFuture<String> inCallback = new CompletableFuture<>();
                 locks.lock("b", NOW.onLoss(loss -> inCallback.complete(TENANT.get())));
                 locks.testing().endLease("b");
-                Check.equal(inCallback.get(), null);
+                assertNull(inCallback.get());
             }).get();
         }
     }
 
     /** The test expects a warning for each name that begins with "twice". */
+    @Test
     void secondJobs() {
         locks.schedule("replaced", "@daily", run -> {}).close();
         try (Job a = locks.schedule("replaced", "@daily", run -> {});

@@ -1,3 +1,6 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.BusyException;
 import fencepost.Fencepost;
@@ -11,6 +14,7 @@ import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Future;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 import org.postgresql.ds.PGSimpleDataSource;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.transaction.TransactionTimedOutException;
@@ -20,17 +24,10 @@ final class LockWaitChecks {
     private static final String HELD =
             "SELECT count(*) FROM pg_locks WHERE locktype = 'advisory' AND pid = pg_backend_pid()";
 
-    private final Fencepost locks;
-
-    private LockWaitChecks(Fencepost locks) {
-        this.locks = locks;
-    }
-
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(LockWaitChecks::new, args);
-    }
+    private final Fencepost locks = Processes.openClient();
 
     /** The statement timeout splits each wait, so the rounds of the calls alternate. */
+    @Test
     void overlaps() throws Exception {
         TransactionLock.of("busy").take(Shop.begin(Shop.URL), Options.tryOnce());
         for (String mode : List.of("extended", "simple")) {
@@ -39,26 +36,27 @@ final class LockWaitChecks {
                 TransactionLock.of("brief").take(brief, Options.tryOnce());
                 Shop.ask(shared, "SET statement_timeout = '4s'");
 
-                Future<?> late = Check.onAnotherThread(() -> TransactionLock.of("brief").take(shared, Shop.WAIT));
-                Check.eventually(Shop::hasWaiter);
+                Future<?> late = Threads.onAnotherThread(() -> TransactionLock.of("brief").take(shared, Shop.WAIT));
+                Threads.eventually(Shop::hasWaiter);
                 Shop.together(4, user -> {
                     for (int turn = 0; turn < 20; turn++) {
                         String own = user + "/" + turn;
                         TransactionLock failing = TransactionLock.of(own + "/a", "busy", own + "/b");
                         Options briefly = Options.waitAtMost(Duration.ofMillis(2));
-                        BusyException busy = Check.fails(BusyException.class, () -> failing.take(shared, briefly));
-                        Check.equal(busy.lock(), "busy");
+                        BusyException busy = assertThrows(BusyException.class, () -> failing.take(shared, briefly));
+                        assertEquals("busy", busy.lock());
                         brief.rollback();
                         TransactionLock.of(own + "/c", own + "/d").take(shared, Options.tryOnce());
                     }
                 });
                 late.get();
-                Check.equal(Shop.ask(shared, HELD), Integer.toString(1 + 4 * 20 * 2));
+                assertEquals(Integer.toString(1 + 4 * 20 * 2), Shop.ask(shared, HELD));
                 shared.rollback();
             }
         }
     }
 
+    @Test
     void driverTimeouts() throws Exception {
         Shop.createOrders("orders/{id}");
         Connection holder = Shop.begin(Shop.URL);
@@ -66,7 +64,7 @@ final class LockWaitChecks {
         Shop.ask(holder, "SELECT 1 FROM orders FOR UPDATE");
 
         List<DataSource> pools = List.of(Shop.pool(Shop.URL + "&socketTimeout=4", 2), withQueryTimeout(4));
-        Future<?> waits = Check.onAnotherThread(() -> Shop.together(4, user -> {
+        Future<?> waits = Threads.onAnotherThread(() -> Shop.together(4, user -> {
             DataSource pool = pools.get(user % 2);
             if (user <= 2) {
                 locks.fenced(pool, List.of(Shop.order(user)), Shop.WAIT, db -> Shop.addOne(db, user));
@@ -79,13 +77,14 @@ final class LockWaitChecks {
             }
         }));
         String waiters = "SELECT count(*) FROM pg_locks WHERE NOT granted";
-        Check.eventually(() -> waits.isDone() || Shop.send(waiters).equals("4"));
+        Threads.eventually(() -> waits.isDone() || Shop.send(waiters).equals("4"));
         Thread.sleep(5500);
         holder.rollback();
         waits.get();
-        Check.equal(List.of(Shop.total(1), Shop.total(2)), List.of(1, 1));
+        assertEquals(List.of(1, 1), List.of(Shop.total(1), Shop.total(2)));
     }
 
+    @Test
     void springTimeout() throws Exception {
         TransactionLock.of("a").take(Shop.begin(Shop.URL), Options.tryOnce());
         HikariDataSource pool = Shop.pool(Shop.URL, 1);
@@ -93,10 +92,10 @@ final class LockWaitChecks {
         transactions.setTransactionManager(new DataSourceTransactionManager(pool));
         transactions.setTimeout(2);
 
-        Check.fails(TransactionTimedOutException.class, () -> transactions.executeWithoutResult(open -> {
+        assertThrows(TransactionTimedOutException.class, () -> transactions.executeWithoutResult(open -> {
             TransactionLock.of("a", "b", "c").take(pool, Options.waitAtMost(Duration.ofSeconds(20)));
         }));
-        Check.equal(Shop.ask(pool.getConnection(), HELD), "0");
+        assertEquals("0", Shop.ask(pool.getConnection(), HELD));
     }
 
     /** Debian's pgjdbc lacks the option queryTimeout, so this does the same: it gives each statement a timeout. */

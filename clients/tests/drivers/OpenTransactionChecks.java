@@ -1,3 +1,8 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import fencepost.BusyException;
 import fencepost.Fencepost;
 import fencepost.FencepostLock;
@@ -13,6 +18,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CyclicBarrier;
+import org.junit.jupiter.api.Test;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.support.GenericApplicationContext;
@@ -30,8 +36,8 @@ import org.springframework.transaction.support.DefaultTransactionDefinition;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
-/** Which locks the client refuses or keeps inside a transaction of Spring. {@link SpringChecks} loads this bean. */
-final class OpenTransactionChecks {
+/** Which locks the client refuses or keeps inside a transaction of Spring. */
+final class OpenTransactionChecks extends SpringApplication {
     private static final Options TRY = Options.tryOnce();
 
     @Autowired Fencepost locks;
@@ -57,6 +63,7 @@ final class OpenTransactionChecks {
         }
     }
 
+    @Test
     void refusals() throws Exception {
         try (Lease a = locks.lock("a", TRY); Lease key = locks.lock("once/key", TRY)) { // so nothing may be asked for
             isRefused(() -> locks.withLock("a", TRY, lease -> write()));
@@ -64,10 +71,11 @@ final class OpenTransactionChecks {
         }
         isRefused(() -> locks.withLock("pool", TRY.permits(1, 1), lease -> write()));
         isRefused(() -> locks.withLock("pool", TRY.permits(4, 4), lease -> write()));
-        Check.equal(writes(), 0);
-        Check.equal(Check.cli("--json ls").strip(), "[]");
+        assertEquals(0, writes());
+        assertEquals("[]", Processes.cli("--json ls").strip());
     }
 
+    @Test
     void earlyReleases() throws Exception {
         List<Callable<AutoCloseable>> forms = List.of(
                 () -> locks.lock("a", TRY),
@@ -79,20 +87,20 @@ final class OpenTransactionChecks {
             inTransaction(() -> {
                 writeUnder(form.call());
                 writeUnder(form.call());
-                Callbacks.beforeCommit(() -> Check.that(isHeld("a"), "the lock has ended before the commit"));
+                Callbacks.beforeCommit(() -> assertTrue(isHeld("a"), "the lock has ended before the commit"));
             });
-            Check.that(!isHeld("a") && !isHeld("b"), "a lock has stayed behind");
+            assertTrue(!isHeld("a") && !isHeld("b"), "a lock has stayed behind");
         }
         inTransaction(() -> Callbacks.beforeCommit(() -> {
             inTransaction(() -> writeUnder(enter(TRY)));
-            Check.that(isHeld("a"), "the lock of a callback has ended before the commit");
+            assertTrue(isHeld("a"), "the lock of a callback has ended before the commit");
         }));
-        Check.fails(ArithmeticException.class, () -> inTransaction(() -> {
+        assertThrows(ArithmeticException.class, () -> inTransaction(() -> {
             writeUnder(enter(TRY));
             throw new ArithmeticException("the work's own error");
         }));
-        Check.equal(writes(), 2 * forms.size() + 1);
-        Check.equal(Check.cli("--json ls").strip(), "[]");
+        assertEquals(2 * forms.size() + 1, writes());
+        assertEquals("[]", Processes.cli("--json ls").strip());
 
         Shop.together(4, user -> {
             for (int turn = 0; turn < 5; turn++) {
@@ -104,21 +112,33 @@ final class OpenTransactionChecks {
                 });
             }
         });
-        Check.equal(db.queryForObject("SELECT balance FROM accounts WHERE id = 1", Integer.class), 80);
+        assertEquals(80, db.queryForObject("SELECT balance FROM accounts WHERE id = 1", Integer.class));
     }
 
+    @Test
     void keptLocks() throws Exception {
         // A loss after the block stops the commit, but interrupts nothing.
-        Check.fails(LeaseLostException.class, () -> inTransaction(() -> {
+        assertThrows(LeaseLostException.class, () -> inTransaction(() -> {
             writeUnder(locks.lock("a", TRY.ttl(Duration.ofSeconds(2))));
-            Check.cli("break a");
+            Processes.cli("break a");
             Thread.sleep(2000);
         }));
-        Check.equal(writes(), 0);
+        assertEquals(0, writes());
 
         inTransaction(() -> {
             writeUnder(locks.lock("a", TRY.shared()));
-            Check.fails(InvalidRequestException.class, () -> locks.lock("a", Options.waitForever()));
+            assertThrows(InvalidRequestException.class, () -> locks.lock("a", Options.waitForever()));
+        });
+
+        // After the commit, a callback can take the lock again.
+        inTransaction(() -> {
+            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
+                @Override
+                public void afterCommit() {
+                    Callbacks.unchecked(() -> locks.withLock("a", TRY, lease -> null));
+                }
+            });
+            writeUnder(locks.lock("a", TRY));
         });
 
         // Only the wait in descending order gives up.
@@ -126,27 +146,31 @@ final class OpenTransactionChecks {
         Shop.together(2, user -> inTransaction(() -> {
             locks.lock("pair/" + user, TRY).close();
             bothKeepOne.await();
-            Check.Step takeOther = () -> locks.lock("pair/" + (3 - user), Options.waitForever()).close();
+            Threads.Step takeOther = () -> locks.lock("pair/" + (3 - user), Options.waitForever()).close();
             if (user == 1) {
                 takeOther.run();
             } else {
-                Check.that(Check.fails(BusyException.class, takeOther).getMessage().contains("deadlock"), "no advice");
+                String message = assertThrows(BusyException.class, takeOther::run).getMessage();
+                assertTrue(message.contains("deadlock"), "no advice");
             }
         }));
-        Check.equal(Check.cli("--json ls").strip(), "[]");
+        assertEquals("[]", Processes.cli("--json ls").strip());
     }
 
+    @Test
     void newTransactions() throws Exception {
         Callbacks.afterCommitOf(transactions, this::refuseInNewTransactions);
-        Check.equal(writes(), 0);
-        Check.equal(locks.once("key", String.class, TRY, lease -> "not stored yet"), "not stored yet");
+        assertEquals(0, writes());
+        assertEquals("not stored yet", locks.once("key", String.class, TRY, lease -> "not stored yet"));
     }
 
+    @Test
     void newTransactionsInTest() throws Exception {
         inManagedTest(this::refuseInNewTransactions);
-        Check.equal(writes(), 0);
+        assertEquals(0, writes());
     }
 
+    @Test
     void rightUses() throws Exception {
         inTransaction(() -> useEachCall(TRY.inTransaction()));
 
@@ -168,14 +192,14 @@ final class OpenTransactionChecks {
         inTransaction(() -> kept.get(0).close());
         inTransaction(() -> {
             Lease handedOver = locks.lock("a", TRY);
-            Check.onAnotherThread(() -> inTransaction(handedOver::close)).get();
+            Threads.onAnotherThread(() -> inTransaction(handedOver::close)).get();
         });
 
         inTransaction(() -> {
             Options oneOfFour = TRY.permits(1, 4);
             locks.withLock("provider", oneOfFour, lease -> 0);
             locks.lock("provider", oneOfFour).close();
-            Check.that(!isHeld("provider"), "the permit is kept");
+            assertFalse(isHeld("provider"), "the permit is kept");
         });
 
         inCallbacksAfterTheCommit();
@@ -184,7 +208,7 @@ final class OpenTransactionChecks {
             TestTransaction.flagForCommit();
             inTransaction(() -> useEachCall(TRY));
         });
-        Check.equal(writes(), 1);
+        assertEquals(1, writes());
     }
 
     private void refuseInNewTransactions() throws Exception {
@@ -194,10 +218,10 @@ final class OpenTransactionChecks {
         Work<Integer, RuntimeException> never = lease -> {
             throw new AssertionError("the refusal must come before the work");
         };
-        Check.Step withLock = () -> locks.withLock("a", TRY, never);
-        Check.Step once = () -> locks.once("key", Integer.class, TRY, never);
+        Threads.Step withLock = () -> locks.withLock("a", TRY, never);
+        Threads.Step once = () -> locks.once("key", Integer.class, TRY, never);
 
-        for (Check.Step work : List.of(withLock, once)) {
+        for (Threads.Step work : List.of(withLock, once)) {
             failsWithAdvice(() -> fresh.executeWithoutResult(transaction -> Callbacks.unchecked(work)));
             TransactionStatus byHand = manager.getTransaction(fresh);
             failsWithAdvice(work);
@@ -205,7 +229,7 @@ final class OpenTransactionChecks {
         }
         fresh.executeWithoutResult(transaction -> Callbacks.unchecked(() -> {
             locks.lock("a", TRY).close();
-            Check.that(isHeld("a"), "the lock has ended before the commit");
+            assertTrue(isHeld("a"), "the lock has ended before the commit");
         }));
         locks.withLock("a", TRY, around -> fresh.execute(transaction -> 0));
     }
@@ -230,16 +254,16 @@ final class OpenTransactionChecks {
                 }
             });
         });
-        Check.equal(ended, List.of("afterCommit", "afterCompletion"));
+        assertEquals(List.of("afterCommit", "afterCompletion"), ended);
     }
 
-    private void inManagedTest(Check.Step body) throws Exception {
+    private void inManagedTest(Threads.Step body) throws Exception {
         SameManager.manager = manager;
         TestContextManager tests = new TestContextManager(UsersTest.class);
         UsersTest test = new UsersTest();
         Method method = UsersTest.class.getDeclaredMethod("test");
         tests.beforeTestMethod(test, method);
-        Check.that(TransactionSynchronizationManager.isActualTransactionActive(), "the test has no transaction");
+        assertTrue(TransactionSynchronizationManager.isActualTransactionActive(), "the test has no transaction");
         body.run();
         tests.afterTestMethod(test, method, null);
     }
@@ -250,16 +274,16 @@ final class OpenTransactionChecks {
         locks.lock("a", options).close();
         locks.several(List.of("a", "b"), options).close();
         enter(options).close();
-        Check.that(!isHeld("a"), "the lock is kept");
+        assertFalse(isHeld("a"), "the lock is kept");
     }
 
-    private void isRefused(Check.Step work) {
+    private void isRefused(Threads.Step work) {
         failsWithAdvice(() -> inTransaction(work));
     }
 
-    private static void failsWithAdvice(Check.Step call) {
-        String message = Check.fails(InvalidRequestException.class, call).getMessage();
-        Check.that(message.contains("before Spring") && message.contains(".inTransaction()"), message);
+    private static void failsWithAdvice(Threads.Step call) {
+        String message = assertThrows(InvalidRequestException.class, call::run).getMessage();
+        assertTrue(message.contains("before Spring") && message.contains(".inTransaction()"), message);
     }
 
     private AutoCloseable enter(Options options) {
@@ -286,7 +310,7 @@ final class OpenTransactionChecks {
         return db.queryForObject("SELECT count(*) FROM cleaned", Integer.class);
     }
 
-    private void inTransaction(Check.Step work) {
+    private void inTransaction(Threads.Step work) {
         transactions.executeWithoutResult(transaction -> Callbacks.unchecked(work));
     }
 }

@@ -1,3 +1,6 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.FencedRow;
 import fencepost.Fencepost;
@@ -19,6 +22,7 @@ import javax.persistence.Id;
 import javax.persistence.ManyToOne;
 import org.hibernate.ScrollableResults;
 import org.hibernate.Session;
+import org.junit.jupiter.api.Test;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.jdbc.datasource.DataSourceUtils;
@@ -41,7 +45,7 @@ class OrmChecks {
     /** As in Spring Boot. */
     private static final int POOL_SIZE = 10;
 
-    final Fencepost locks;
+    final Fencepost locks = Processes.openClient();
     HikariDataSource pool = Shop.pool(Shop.URL, POOL_SIZE);
     PlatformTransactionManager manager;
     EntityManager entities;
@@ -54,16 +58,12 @@ class OrmChecks {
         @ManyToOne Order content;
     }
 
-    OrmChecks(Fencepost locks) {
-        this.locks = locks;
+    OrmChecks() {
         Shop.createOrders("orders/{id}");
     }
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(OrmChecks::new, args);
-    }
-
     /** The requests hold all the connections when they call fenced. */
+    @Test
     void openInView() throws Exception {
         useHibernate();
         CyclicBarrier allHaveRead = new CyclicBarrier(POOL_SIZE);
@@ -76,20 +76,21 @@ class OrmChecks {
             allHaveRead.await();
             addOne(id, Shop.WAIT);
 
-            Check.that(entities.contains(early) && early.total == 0, "the request has lost its entity");
+            assertTrue(entities.contains(early) && early.total == 0, "the request has lost its entity");
             transactions().executeWithoutResult(open -> entities.refresh(early));
-            Check.equal(early.total, 2);
+            assertEquals(2, early.total);
         }));
-        Check.equal(pool.getHikariPoolMXBean().getActiveConnections(), 0);
+        assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
     }
 
     /** The holder needs a connection while as many requests as the pool has connections wait for its lock. */
+    @Test
     void waitingRequests() throws Exception {
         useHibernate();
         CyclicBarrier allHaveRead = new CyclicBarrier(POOL_SIZE + 1);
         Future<?> requests;
         try (Lease lease = locks.lock("orders/1", Shop.WAIT)) {
-            requests = Check.onAnotherThread(() -> Shop.together(POOL_SIZE, user -> inRequest(() -> {
+            requests = Threads.onAnotherThread(() -> Shop.together(POOL_SIZE, user -> inRequest(() -> {
                 entities.find(Order.class, 1L);
                 allHaveRead.await();
                 addOne(1, Shop.WAIT);
@@ -98,9 +99,10 @@ class OrmChecks {
             addOne(1, Shop.WAIT.lease(lease));
         }
         requests.get();
-        Check.equal(Shop.total(1), POOL_SIZE + 1);
+        assertEquals(POOL_SIZE + 1, Shop.total(1));
     }
 
+    @Test
     void streamedResult() throws Exception {
         useHibernate();
         inRequest(() -> {
@@ -110,9 +112,10 @@ class OrmChecks {
                 addOne(1, Shop.WAIT);
             }
         });
-        Check.equal(Shop.total(1), 3);
+        assertEquals(3, Shop.total(1));
     }
 
+    @Test
     void listenersWithHibernate() throws Exception {
         useHibernate();
         runListeners();
@@ -121,16 +124,18 @@ class OrmChecks {
             Connection kept = DataSourceUtils.getConnection(pool);
             afterCommit(() -> {
                 addOne(30, Shop.WAIT);
-                Check.equal(Shop.ask(kept, "SELECT 1"), "1");
+                assertEquals("1", Shop.ask(kept, "SELECT 1"));
             });
         });
     }
 
+    @Test
     void listenersWithJdbc() throws Exception {
         manager = new DataSourceTransactionManager(pool);
         runListeners();
     }
 
+    @Test
     void wireWithHibernate() throws Exception {
         Wire wire = new Wire();
         pool = Shop.pool(wire.url, 1);
@@ -141,6 +146,7 @@ class OrmChecks {
     }
 
     /** Another host writes the order between the calls, which this host's cache doesn't notice. */
+    @Test
     void sharedCache() throws Exception {
         useJpa(new EclipseLinkJpaVendorAdapter(), Map.of("eclipselink.weaving", "false"));
         Shop.send("CREATE TABLE parcels AS SELECT 1::bigint AS id, 1::bigint AS content_id");
@@ -155,10 +161,10 @@ class OrmChecks {
             int cached = entities.find(Order.class, 1L).total;
             int before = Shop.total(1);
             locks.fenced(pool, List.of(Shop.order(1)), Shop.WAIT, db -> Shop.addOne(db, 1));
-            Check.equal(entities.find(Order.class, 1L).total, cached);
+            assertEquals(cached, entities.find(Order.class, 1L).total);
 
             locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)), Shop.WAIT, db -> read.get().total++);
-            Check.equal(Shop.total(1), before + 2);
+            assertEquals(before + 2, Shop.total(1));
         }
 
         // The bypass also covers the tables that the call doesn't name.
@@ -166,11 +172,12 @@ class OrmChecks {
         Shop.send("UPDATE parcels SET content_id = 2");
         long content = locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)), Shop.WAIT,
                 db -> entities.find(Parcel.class, 1L).content.id);
-        Check.equal(content, 2L);
+        assertEquals(2L, content);
     }
 
     /** Programs with row-level security often choose the tenant in this way. */
     @SuppressWarnings("serial")
+    @Test
     void managerWithSettings() throws Exception {
         manager = new DataSourceTransactionManager(pool) {
             @Override
@@ -181,7 +188,7 @@ class OrmChecks {
         };
         String tenant = locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)), Shop.WAIT,
                 db -> Shop.ask(db, "SHOW app.tenant"));
-        Check.equal(tenant, "ann");
+        assertEquals("ann", tenant);
     }
 
     /** The transactions hold all the connections when their listeners call fenced, and go on afterwards. */
@@ -192,9 +199,9 @@ class OrmChecks {
             allHaveCommitted.await(60, TimeUnit.SECONDS);
             addOne(id, Shop.WAIT);
             locks.fenced(pool, List.of(Shop.order(id)), Shop.WAIT, connection -> Shop.addOne(connection, id));
-            Check.equal(db.queryForObject("SELECT 1", Integer.class), 1);
+            assertEquals(1, db.queryForObject("SELECT 1", Integer.class));
         }));
-        Check.equal(Shop.send("SELECT sum(total) FROM orders"), Integer.toString(4 * POOL_SIZE));
+        assertEquals(Integer.toString(4 * POOL_SIZE), Shop.send("SELECT sum(total) FROM orders"));
 
         // The transaction of fenced has listeners too, and these can use its lease.
         try (Lease lease = locks.lock("orders/20", Shop.WAIT)) {
@@ -208,11 +215,11 @@ class OrmChecks {
                 return null;
             });
         }
-        Check.equal(Shop.total(20), 2);
-        Check.equal(pool.getHikariPoolMXBean().getActiveConnections(), 0);
+        assertEquals(2, Shop.total(20));
+        assertEquals(0, pool.getHikariPoolMXBean().getActiveConnections());
     }
 
-    private static void afterCommit(Check.Step listener) {
+    private static void afterCommit(Threads.Step listener) {
         TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
             @Override
             public void afterCommit() {
@@ -227,7 +234,7 @@ class OrmChecks {
                 db -> entities == null ? Shop.addOne(db, id) : entities.find(Order.class, (long) id).total++);
     }
 
-    private void inRequest(Check.Step handler) throws Exception {
+    private void inRequest(Threads.Step handler) throws Exception {
         OpenEntityManagerInViewInterceptor openInView = new OpenEntityManagerInViewInterceptor();
         openInView.setEntityManagerFactory(factory);
         ServletWebRequest request = new ServletWebRequest(new MockHttpServletRequest());

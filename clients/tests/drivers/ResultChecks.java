@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;
 import com.google.gson.JsonDeserializer;
@@ -32,12 +36,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Flow;
 import java.util.concurrent.SubmissionPublisher;
 import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
 
 /** Checks that {@code once} returns what its work returned or refuses the call, and that payloads are stable. */
 final class ResultChecks {
     private static final Options NOW = Options.tryOnce();
 
-    private final Fencepost locks;
+    private final Fencepost locks = Processes.openClient();
 
     record Invoice(BigDecimal rate, BigInteger id, Date at, Outcome outcome) {}
 
@@ -65,15 +70,8 @@ final class ResultChecks {
 
     record Slot(DayOfWeek day) {}
 
-    private ResultChecks(Fencepost locks) {
-        this.locks = locks;
-    }
-
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(ResultChecks::new, args);
-    }
-
     @SuppressWarnings("serial")
+    @Test
     void plainResults() throws InterruptedException {
         BigDecimal rate = new BigDecimal("1.234567890123456789");
         BigInteger id = new BigInteger("123456789012345678901");
@@ -93,13 +91,15 @@ final class ResultChecks {
         expectNotKept(Timestamp.class, Timestamp.from(Instant.ofEpochSecond(1, 1000)));
         expectNotKept(Map.class, Map.of("items", List.of(new ArrayList<>(List.of(1)) {})));
         expectNotKept(String.class, "\ud800");
-        Check.fails(InvalidRequestException.class, () -> locks.once("a", int.class, NOW.payload(Double.NaN), any -> 1));
+        assertThrows(InvalidRequestException.class,
+                () -> locks.once("a", int.class, NOW.payload(Double.NaN), any -> 1));
 
         locks.once("text", String.class, NOW, lease -> "no invoice");
-        Check.Step asInvoice = () -> locks.once("text", Invoice.class, NOW, lease -> null);
-        Check.equal(Check.fails(FencepostException.class, asInvoice).httpStatus().orElse(0), 410);
+        Threads.Step asInvoice = () -> locks.once("text", Invoice.class, NOW, lease -> null);
+        assertEquals(410, assertThrows(FencepostException.class, asInvoice::run).httpStatus().orElse(0));
     }
 
+    @Test
     void typedResults() throws InterruptedException {
         List<Payment> payments = List.of(new Paid("7"), new Refused("7"), Pending.REVIEW);
         for (Payment payment : payments) {
@@ -112,6 +112,7 @@ final class ResultChecks {
     }
 
     /** The program's own adapters come before ours. */
+    @Test
     void ownAdapters() throws InterruptedException {
         Gson gson = new GsonBuilder()
                 .registerTypeAdapter(Instant.class, (JsonSerializer<Instant>) (time, type, context) ->
@@ -124,36 +125,39 @@ final class ResultChecks {
         Fencepost own = Fencepost.builder("memory:results").gson(gson).open();
         expectSame(own, Payment.class, new Paid("7"));
         own.once("time", Instant.class, NOW.payload(Instant.EPOCH), lease -> Instant.ofEpochSecond(7));
-        Check.equal(own.once("time", long.class, NOW.payload(0), lease -> 0L), 7L);
+        assertEquals(7L, own.once("time", long.class, NOW.payload(0), lease -> 0L));
         own.once("paid", Payment.class, NOW, lease -> new Paid("7"));
-        Check.equal(own.once("paid", Object.class, NOW, lease -> null), Map.of("receipt", "7"));
+        assertEquals(Map.of("receipt", "7"), own.once("paid", Object.class, NOW, lease -> null));
     }
 
+    @Test
     void refusedTypes() {
         for (Class<?> type : List.of(List.class, Result.class, Open.class, Parcel.class, Thread.class, Stream.class,
                 CompletableFuture.class, Flow.Publisher.class)) {
             expectRefused(locks, type);
         }
-        Check.fails(InvalidRequestException.class, this::askForTypeVariable);
+        assertThrows(InvalidRequestException.class, this::askForTypeVariable);
     }
 
+    @Test
     void workThatHasNotRun() throws Exception {
-        Check.fails(InvalidRequestException.class, () -> locks.withLock("a", NOW, any -> new SubmissionPublisher<>()));
-        Check.fails(InvalidRequestException.class,
+        assertThrows(InvalidRequestException.class, () -> locks.withLock("a", NOW, any -> new SubmissionPublisher<>()));
+        assertThrows(InvalidRequestException.class,
                 () -> locks.once("a", Object.class, NOW, lease -> new SubmissionPublisher<>()));
-        Check.equal(locks.withLock("a", NOW, lease -> locks.once("a", String.class, NOW, key -> "ran")), "ran");
+        assertEquals("ran", locks.withLock("a", NOW, lease -> locks.once("a", String.class, NOW, key -> "ran")));
 
         CompletableFuture<String> failing = new CompletableFuture<>();
         locks.once("b", Object.class, NOW, lease -> failing);
-        Check.equal(codeOf("b", NOW), "busy");
+        assertEquals("busy", codeOf("b", NOW));
         failing.completeExceptionally(new IllegalStateException());
         CompletableFuture<String> succeeding = new CompletableFuture<>();
-        Check.that(locks.once("b", Object.class, Options.waitForever(), lease -> succeeding) == succeeding, "not run");
+        assertTrue(locks.once("b", Object.class, Options.waitForever(), lease -> succeeding) == succeeding, "not run");
         succeeding.complete("paid");
-        Check.equal(codeOf("b", Options.waitForever()), "not-kept");
+        assertEquals("not-kept", codeOf("b", Options.waitForever()));
     }
 
     /** The order of these sets differs between JVMs, so only a sorted list can show that they are stable. */
+    @Test
     void stablePayloads() throws InterruptedException {
         List<String> seats = List.of("abcdefghijklmnop".split(""));
         List<DayOfWeek> days = List.of(DayOfWeek.values());
@@ -172,10 +176,11 @@ final class ResultChecks {
         Arrays.fill(image, (byte) -1);
         String key = expectMatch(image, image.clone());
         image[7] = 0;
-        Check.equal(codeOf(key, NOW.payload(image)), "other-payload");
+        assertEquals("other-payload", codeOf(key, NOW.payload(image)));
     }
 
     /** 0.2.0 sent what a plain Gson writes. */
+    @Test
     void payloadsOfOlderHosts() throws InterruptedException {
         List<String> seats = List.of("b9", "a10", "zz", "B", "c3", "q", "aa");
         Set<DayOfWeek> days = EnumSet.allOf(DayOfWeek.class);
@@ -192,18 +197,18 @@ final class ResultChecks {
 
     static <T> void expectSame(Fencepost locks, Class<T> type, T value) throws InterruptedException {
         String key = UUID.randomUUID().toString();
-        Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
-        Check.equal(locks.once(key, type, NOW, lease -> null), value);
+        assertTrue(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
+        assertEquals(value, locks.once(key, type, NOW, lease -> null));
     }
 
     static <T> void expectSame(Fencepost locks, ResultType<T> type, T value) throws InterruptedException {
         String key = UUID.randomUUID().toString();
-        Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
-        Check.equal(locks.once(key, type, NOW, lease -> null), value);
+        assertTrue(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
+        assertEquals(value, locks.once(key, type, NOW, lease -> null));
     }
 
     static void expectRefused(Fencepost locks, Class<?> type) {
-        Check.fails(InvalidRequestException.class, () -> locks.once("refused", type, NOW, lease -> {
+        assertThrows(InvalidRequestException.class, () -> locks.once("refused", type, NOW, lease -> {
             throw new AssertionError("the work has run for " + type);
         }));
     }
@@ -214,19 +219,19 @@ final class ResultChecks {
 
     private <T> void expectNotKept(Class<T> type, T value) throws InterruptedException {
         String key = UUID.randomUUID().toString();
-        Check.that(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
-        Check.equal(codeOf(key, NOW), "not-kept");
+        assertTrue(locks.once(key, type, NOW, lease -> value) == value, "the worker gets its own " + value);
+        assertEquals("not-kept", codeOf(key, NOW));
     }
 
     /** Returns the key. */
     private String expectMatch(Object first, Object retry) throws InterruptedException {
         String key = UUID.randomUUID().toString();
         locks.once(key, String.class, NOW.payload(first), lease -> "first");
-        Check.equal(locks.once(key, String.class, NOW.payload(retry), lease -> "retry"), "first");
+        assertEquals("first", locks.once(key, String.class, NOW.payload(retry), lease -> "retry"));
         return key;
     }
 
     private String codeOf(String key, Options options) {
-        return Check.fails(FencepostException.class, () -> locks.once(key, Object.class, options, any -> 0)).code();
+        return assertThrows(FencepostException.class, () -> locks.once(key, Object.class, options, any -> 0)).code();
     }
 }

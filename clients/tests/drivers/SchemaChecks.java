@@ -1,25 +1,31 @@
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import fencepost.AccessDeniedException;
 import fencepost.FencepostSchema;
 import fencepost.InvalidRequestException;
 import java.nio.file.Path;
+import org.junit.jupiter.api.Test;
 
-/** Changes the schema of the database in the first argument. ../src/database.test.ts checks the result. */
+/** Changes the schema of the database in {@code DATABASE_URL}. ../src/database.test.ts checks the result. */
 final class SchemaChecks {
-    public static void main(String[] args) {
-        Path program = Path.of(args[1]);
+    @Test
+    void changes() {
+        String url = "jdbc:" + Shop.URL;
+        Path program = Path.of(System.getenv("PROGRAM"));
         FencepostSchema.of("redis://127.0.0.1:1").program(program).migrate();
         FencepostSchema.of("memory:tests").program(program).migrate();
-        Check.fails(InvalidRequestException.class, () -> FencepostSchema.of(null));
-        Check.fails(InvalidRequestException.class,
+        assertThrows(InvalidRequestException.class, () -> FencepostSchema.of(null));
+        assertThrows(InvalidRequestException.class,
                 FencepostSchema.of("postgre://127.0.0.1:1").program(program)::migrate);
 
         FencepostSchema guest =
-                FencepostSchema.of(args[0].replace("user=tests", "user=guest&password=secret")).program(program);
-        String denials = Check.fails(AccessDeniedException.class, guest::migrate).getMessage()
-                + Check.fails(AccessDeniedException.class, () -> guest.fenceTable("orders", "orders/{id}"));
-        Check.that(!denials.contains("secret"), denials);
+                FencepostSchema.of(url.replace("user=tests", "user=guest&password=secret")).program(program);
+        String denials = assertThrows(AccessDeniedException.class, guest::migrate).getMessage()
+                + assertThrows(AccessDeniedException.class, () -> guest.fenceTable("orders", "orders/{id}"));
+        assertFalse(denials.contains("secret"), denials);
 
-        FencepostSchema owner = FencepostSchema.of(args[0]).program(program);
+        FencepostSchema owner = FencepostSchema.of(url).program(program);
         owner.migrate();
         owner.unfenceTable("orders");
         owner.column("token").fenceTable("items", "items/{id}");

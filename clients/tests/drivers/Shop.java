@@ -82,7 +82,7 @@ final class Shop {
         List<Future<?>> users = new ArrayList<>();
         for (int number = 1; number <= count; number++) {
             int own = number;
-            users.add(Check.onAnotherThread(() -> user.run(own)));
+            users.add(Threads.onAnotherThread(() -> user.run(own)));
         }
         for (Future<?> each : users) {
             each.get();

@@ -1,3 +1,10 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.BusyException;
 import fencepost.Fencepost;
@@ -19,9 +26,9 @@ import javax.persistence.EntityManagerFactory;
 import javax.persistence.Id;
 import javax.persistence.PersistenceContext;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 import org.springframework.aop.framework.autoproxy.DefaultAdvisorAutoProxyCreator;
 import org.springframework.beans.factory.annotation.Autowired;
-import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
@@ -39,30 +46,15 @@ import org.springframework.transaction.interceptor.TransactionAttributeSourceAdv
 import org.springframework.transaction.interceptor.TransactionInterceptor;
 import org.springframework.web.util.NestedServletException;
 
-/** Runs the manual's classes for Spring. The arguments are the name of a method, and further classes to load. */
-final class SpringChecks {
-    private final AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
-
-    public static void main(String[] args) throws ReflectiveOperationException {
-        SpringChecks checks = new SpringChecks();
-        try (AnnotationConfigApplicationContext context = checks.context) {
-            context.register(Database.class, InsideTransfers.class, Provider.class, Orders.class);
-            context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Payments.class);
-            context.register(KeyConfiguration.class);
-            for (String name : List.of(args).subList(1, args.length)) {
-                context.register(Class.forName(name));
-            }
-            context.refresh();
-            SpringChecks.class.getDeclaredMethod(args[0]).invoke(checks);
-        }
-    }
-
+/** Runs the manual's classes for Spring. */
+final class SpringChecks extends SpringApplication {
+    @Test
     void transfers() throws Exception {
         for (String recipe : List.of("transfersBean", "insideTransfers")) {
             Transfers transfers = context.getBean(recipe, Transfers.class);
             List<Future<?>> users = new ArrayList<>();
             for (int user = 0; user < 4; user++) {
-                users.add(Check.onAnotherThread(() -> {
+                users.add(Threads.onAnotherThread(() -> {
                     for (int turn = 0; turn < 5; turn++) {
                         transfers.transfer(1, 2, 1);
                     }
@@ -72,145 +64,118 @@ final class SpringChecks {
                 user.get();
             }
         }
-        Check.equal(balances(1, 2), List.of(60, 140));
+        assertEquals(List.of(60, 140), balances(1, 2));
 
-        Check.fails(IllegalTransactionStateException.class, () -> {
+        assertThrows(IllegalTransactionStateException.class, () -> {
             context.getBean(TransactionLocks.class).lockUntilCommit("accounts/1");
         });
     }
 
+    @Test
     void transfer() throws Exception {
         context.getBean("transfersBean", Transfers.class).transfer(1, 2, 10);
     }
 
     /** One lock is lost while a write waits for a row, and another while the commit waits for a trigger. */
+    @Test
     void losses() throws Exception {
         Transfers inside = context.getBean("insideTransfers", Transfers.class);
         Connection blocker = context.getBean(DataSource.class).getConnection();
         blocker.setAutoCommit(false);
         blocker.createStatement().execute("SELECT pg_advisory_xact_lock(1) FROM accounts WHERE id <= 6 FOR UPDATE");
-        Future<?> writing = Check.onAnotherThread(() -> inside.transfer(5, 6, 10));
-        Future<?> committing = Check.onAnotherThread(() -> inside.transfer(7, 8, 10));
-        Check.eventually(() -> numbers("SELECT pid FROM pg_locks WHERE NOT granted").size() == 2);
+        Future<?> writing = Threads.onAnotherThread(() -> inside.transfer(5, 6, 10));
+        Future<?> committing = Threads.onAnotherThread(() -> inside.transfer(7, 8, 10));
+        Threads.eventually(() -> numbers("SELECT pid FROM pg_locks WHERE NOT granted").size() == 2);
 
         // This lock is renewed after the others, so its loss shows that the client knows of theirs.
-        List.of(5, 7).forEach(id -> Check.cli("break accounts/" + id));
+        List.of(5, 7).forEach(id -> Processes.cli("break accounts/" + id));
         CompletableFuture<LeaseLostException> lastLoss = new CompletableFuture<>();
         context.getBean(Fencepost.class).lock("last", Options.tryOnce().onLoss(lastLoss::complete));
-        Check.cli("break last");
+        Processes.cli("break last");
         lastLoss.get();
         blocker.close();
 
         committing.get();
-        Check.fails(LeaseLostException.class, writing::get);
-        Check.equal(balances(5, 8), List.of(100, 100, 90, 110));
-        Check.that(!Check.cli("ls").contains("accounts/"), "a lock has stayed behind");
+        assertInstanceOf(LeaseLostException.class, Threads.failureOf(writing));
+        assertEquals(List.of(100, 100, 90, 110), balances(5, 8));
+        assertFalse(Processes.cli("ls").contains("accounts/"), "a lock has stayed behind");
     }
 
-    void reprice() throws Exception {
-        context.getBean(Repricing.class).reprice(1001);
-    }
-
-    void fenced() throws Exception {
-        context.getBean(FencedChecks.class).run();
-    }
-
-    void fencedAfterCommit() {
-        context.getBean(FencedChecks.class).afterCommit();
-    }
-
-    void refusals() throws Exception {
-        context.getBean(OpenTransactionChecks.class).refusals();
-    }
-
-    void earlyReleases() throws Exception {
-        context.getBean(OpenTransactionChecks.class).earlyReleases();
-    }
-
-    void keptLocks() throws Exception {
-        context.getBean(OpenTransactionChecks.class).keptLocks();
-    }
-
-    void newTransactions() throws Exception {
-        context.getBean(OpenTransactionChecks.class).newTransactions();
-    }
-
-    void newTransactionsInTest() throws Exception {
-        context.getBean(OpenTransactionChecks.class).newTransactionsInTest();
-    }
-
-    void rightUses() throws Exception {
-        context.getBean(OpenTransactionChecks.class).rightUses();
-    }
-
+    @Test
     void crashAfterPayment() throws Exception {
         Database.crashesAfterPayment = true;
         pay("ann", "1", "book");
     }
 
+    @Test
     void payments() throws Exception {
-        Provider.duringCharge = () -> Check.that(false, "the charge before the crash is repeated");
-        Check.equal(pay("ann", "1", "book"), "200 book for ann");
-        Check.equal(pay("ann", "1", "book"), "200 book for ann");
+        Provider.duringCharge = () -> fail("the charge before the crash is repeated");
+        assertEquals("200 book for ann", pay("ann", "1", "book"));
+        assertEquals("200 book for ann", pay("ann", "1", "book"));
         Provider.duringCharge = () -> {};
-        Check.equal(pay("bob", "1", "book"), "200 book for bob");
-        Check.equal(pay("ann", "2/3", "pen"), "200 pen for ann");
-        Check.equal(pay("ann/2", "3", "pen"), "200 pen for ann/2");
-        Check.equal(pay("ann", "1", "car").substring(0, 3), "422");
-        Check.equal(pay("ann", "", "book").substring(0, 3), "400");
-        Check.equal(pay("ann", "a\tb", "book").substring(0, 3), "400");
+        assertEquals("200 book for bob", pay("bob", "1", "book"));
+        assertEquals("200 pen for ann", pay("ann", "2/3", "pen"));
+        assertEquals("200 pen for ann/2", pay("ann/2", "3", "pen"));
+        assertEquals("422", pay("ann", "1", "car").substring(0, 3));
+        assertEquals("400", pay("ann", "", "book").substring(0, 3));
+        assertEquals("400", pay("ann", "a\tb", "book").substring(0, 3));
         context.getBean(Fencepost.class).lock("once/payment/ann/4", Options.tryOnce()); // as a slow first request does
-        Check.equal(pay("ann", "4", "book").substring(0, 3), "409");
-        Check.equal(numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"), List.of(4, 4));
+        assertEquals("409", pay("ann", "4", "book").substring(0, 3));
+        assertEquals(List.of(4, 4), numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"));
     }
 
+    @Test
     void paymentsUnderFaults() throws Exception {
         Fencepost locks = context.getBean(Fencepost.class);
         locks.lock("busy", Options.tryOnce());
         Provider.duringCharge = locks.reentrant("busy", Options.tryOnce())::lock;
-        Throwable uncaught = Check.fails(NestedServletException.class, () -> pay("ann", "1", "book")).getCause();
-        Check.equal(uncaught.getClass(), BusyException.class);
+        Throwable uncaught = assertThrows(NestedServletException.class, () -> pay("ann", "1", "book")).getCause();
+        assertEquals(BusyException.class, uncaught.getClass());
 
         List<Future<?>> retries = new ArrayList<>();
         Provider.duringCharge = () -> {
-            retries.add(Check.onAnotherThread(() -> Check.equal(pay("ann", "1", "book"), "200 book for ann")));
-            Check.awaitWaiter("once/payment/ann/1");
+            retries.add(Threads.onAnotherThread(() -> assertEquals("200 book for ann", pay("ann", "1", "book"))));
+            Processes.awaitWaiter("once/payment/ann/1");
         };
-        Check.equal(pay("ann", "1", "book"), "200 book for ann");
+        assertEquals("200 book for ann", pay("ann", "1", "book"));
         retries.get(0).get();
-        Check.equal(retries.size(), 1);
+        assertEquals(1, retries.size());
 
         new ProcessBuilder("redis-cli", "-u", System.getenv("REDIS_URL"), "shutdown").start().waitFor();
-        Check.equal(pay("ann", "2", "pen"), "503 ");
-        Check.equal(numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"), List.of(1, 1));
+        assertEquals("503 ", pay("ann", "2", "pen"));
+        assertEquals(List.of(1, 1), numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"));
     }
 
     /** The job runs each second, and a cleanup takes longer. */
+    @Test
     void directCall() throws Exception {
-        Check.eventually(() -> Orders.RUNNING.get() > 0);
+        Threads.eventually(() -> Orders.RUNNING.get() > 0);
         context.getBean(Cleaner.class).cleanUp();
-        Check.eventually(() -> numbers("SELECT running FROM cleaned").size() >= 3);
-        Check.equal(numbers("SELECT max(running) FROM cleaned"), List.of(1));
+        Threads.eventually(() -> numbers("SELECT running FROM cleaned").size() >= 3);
+        assertEquals(List.of(1), numbers("SELECT max(running) FROM cleaned"));
     }
 
+    @Test
     void metrics() throws Exception {
         context.getBean(Fencepost.class).lock("a", Options.tryOnce());
         MockHttpServletResponse response = MockMvcBuilders.standaloneSetup(context.getBean(Monitoring.class)).build()
                 .perform(MockMvcRequestBuilders.get("/metrics")).andReturn().getResponse();
-        Check.that(response.getContentType().startsWith("text/plain;version=0.0.4"), response.getContentType());
+        assertTrue(response.getContentType().startsWith("text/plain;version=0.0.4"), response.getContentType());
         System.out.print(response.getContentAsString());
     }
 
+    @Test
     void stoppedRun() throws Exception {
         context.registerShutdownHook();
-        Check.eventually(() -> Orders.RUNNING.get() > 0);
-        Check.signal("TERM", ProcessHandle.current());
+        Threads.eventually(() -> Orders.RUNNING.get() > 0);
+        Processes.signal("TERM", ProcessHandle.current());
         new CountDownLatch(1).await();
     }
 
     /** Afterwards the context closes, and the JVM must exit by itself. */
+    @Test
     void repeatedRun() throws Exception {
-        Check.eventually(() -> !numbers("SELECT running FROM cleaned").isEmpty());
+        Threads.eventually(() -> !numbers("SELECT running FROM cleaned").isEmpty());
     }
 
     private String pay(String user, String key, String order) throws Exception {

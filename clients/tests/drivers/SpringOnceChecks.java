@@ -1,12 +1,17 @@
-import fencepost.Fencepost;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import fencepost.InvalidRequestException;
 import fencepost.OnceKeys;
 import fencepost.Options;
 import fencepost.SpringTransactions;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.Callable;
 import java.util.Map;
 import javax.sql.DataSource;
+import org.junit.jupiter.api.Test;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.orm.jpa.vendor.EclipseLinkJpaVendorAdapter;
@@ -21,18 +26,14 @@ final class SpringOnceChecks extends OrmChecks {
     private final OnceKeys keys = new OnceKeys();
     private final JdbcTemplate db = new JdbcTemplate(pool);
 
-    private SpringOnceChecks(Fencepost locks) {
-        super(locks);
+    SpringOnceChecks() {
         Shop.send("CREATE TABLE ledger (entry int); CREATE TABLE accounts (id bigint PRIMARY KEY, balance int "
                 + "CHECK (balance >= 0)); INSERT INTO accounts VALUES (1, 100), (2, 100), (3, 100)");
         Callbacks.unchecked(() -> keys.createOnceTable(pool));
         manager = new DataSourceTransactionManager(pool);
     }
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(SpringOnceChecks::new, args);
-    }
-
+    @Test
     void callbacks() {
         List<String> events = new ArrayList<>();
         inTransaction(() -> {
@@ -47,61 +48,66 @@ final class SpringOnceChecks extends OrmChecks {
                 write(3);
             });
         });
-        Check.equal(TransactionOnceChecks.entries(), "1 3");
-        Check.equal(events, List.of("caller committed", "done committed", "caller 0", "failed 1", "done 0"));
+        assertEquals("1 3", TransactionOnceChecks.entries());
+        assertEquals(List.of("caller committed", "done committed", "caller 0", "failed 1", "done 0"), events);
     }
 
+    @Test
     void wrongTransactions() {
-        Check.Step call = () -> call("a", () -> write(1));
-        Check.fails(InvalidRequestException.class, call);
-        Callbacks.afterCommitOf(transactions(), () -> Check.fails(InvalidRequestException.class, call));
+        Threads.Step call = () -> call("a", () -> write(1));
+        assertThrows(InvalidRequestException.class, call::run);
+        Callbacks.afterCommitOf(transactions(), () -> assertThrows(InvalidRequestException.class, call::run));
 
         // Nobody would commit this pool's connection.
         var manual = Shop.pool(Shop.URL, 1);
         manual.setAutoCommit(false);
-        inTransaction(() -> Check.fails(InvalidRequestException.class,
+        inTransaction(() -> assertThrows(InvalidRequestException.class,
                 () -> keys.transactionOnce(manual, "a", int.class, NOW, own -> write(1))));
 
         TransactionTemplate brief = transactions();
         brief.setTimeout(1);
-        brief.executeWithoutResult(open -> Check.fails(TransactionTimedOutException.class, () -> call("a", () -> {
+        brief.executeWithoutResult(open -> assertThrows(TransactionTimedOutException.class, () -> call("a", () -> {
             write(1);
             Thread.sleep(1500);
         })));
-        Check.equal(TransactionOnceChecks.entries(), "");
+        assertEquals("", TransactionOnceChecks.entries());
     }
 
+    @Test
     void hibernate() throws Exception {
         useHibernate();
         undoEntities();
     }
 
     /** Its second-level cache is on. */
+    @Test
     void eclipseLink() throws Exception {
         useJpa(new EclipseLinkJpaVendorAdapter(), Map.of("eclipselink.weaving", "false"));
         undoEntities();
     }
 
+    @Test
     void insideFenced() throws Exception {
         useHibernate();
         for (int attempt = 0; attempt < 3; attempt++) {
             int divisor = attempt;
-            Check.Step call = () -> Check.equal(1, locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)),
+            Callable<Integer> call = () -> locks.fenced(SpringTransactions.of(manager), List.of(Shop.order(1)),
                     Shop.WAIT, own -> {
                         int total = keys.transactionOnce(own, "a", int.class, NOW,
                                 same -> ++entities.find(Order.class, 1L).total);
                         return total + 0 / divisor;
-                    }));
+                    });
             if (attempt == 0) {
-                Check.fails(ArithmeticException.class, call);
+                assertThrows(ArithmeticException.class, call::call);
             } else {
-                call.run();
+                assertEquals(1, call.call());
             }
         }
-        Check.equal(Shop.total(1), 1);
+        assertEquals(1, Shop.total(1));
     }
 
     /** The other database is on the same server, which Spring cannot know. */
+    @Test
     void fencedOnAnotherPool() throws Exception {
         for (boolean isAutoCommit : List.of(true, false)) {
             var other = Shop.pool(Shop.URL, 2);
@@ -111,12 +117,12 @@ final class SpringOnceChecks extends OrmChecks {
                 addOneThrough(other);
                 new JdbcTemplate(other).execute("SELECT 1"); // Spring now keeps a connection of that pool too
                 addOneThrough(other);
-                Check.fails(InvalidRequestException.class, () -> addOneThrough(pool));
+                assertThrows(InvalidRequestException.class, () -> addOneThrough(pool));
                 write(2);
             });
             useHibernate();
         }
-        Check.equal(TransactionOnceChecks.entries() + ", " + Shop.total(1), "1 1 2 2, 4");
+        assertEquals("1 1 2 2, 4", TransactionOnceChecks.entries() + ", " + Shop.total(1));
     }
 
     private void undoEntities() {
@@ -133,41 +139,41 @@ final class SpringOnceChecks extends OrmChecks {
                 entities.persist(account(5));
                 entities.remove(entities.find(Jpa.Account.class, 3L));
             });
-            Check.equal(List.of(own.balance, loaded.get(0).balance), List.of(90, 100));
+            assertEquals(List.of(90, 100), List.of(own.balance, loaded.get(0).balance));
             own.balance--;
             loaded.get(0).balance--;
             call("a", () -> entities.persist(account(6)));
             call("a", () -> entities.persist(account(7)));
         });
         String expected = "1=89 2=99 3=100 6=0";
-        Check.equal(balances(), expected);
-        Check.equal(entities.find(Jpa.Account.class, 4L), null);
-        Check.equal(entities.find(Jpa.Account.class, 3L).balance, 100);
+        assertEquals(expected, balances());
+        assertNull(entities.find(Jpa.Account.class, 4L));
+        assertEquals(100, entities.find(Jpa.Account.class, 3L).balance);
 
         // Neither of these can be undone alone, so nothing commits.
-        Check.fails(RuntimeException.class, () -> inTransaction(() -> {
+        assertThrows(RuntimeException.class, () -> inTransaction(() -> {
             Jpa.Account own = entities.find(Jpa.Account.class, 1L);
             fail("b", () -> entities.remove(own));
             own.balance = 1;
         }));
-        Check.fails(RuntimeException.class, () -> inTransaction(() -> {
+        assertThrows(RuntimeException.class, () -> inTransaction(() -> {
             write(1);
-            Check.Step overdraw = () -> entities.find(Jpa.Account.class, 1L).balance = -1;
-            Check.fails(RuntimeException.class, () -> call("b", overdraw));
+            Threads.Step overdraw = () -> entities.find(Jpa.Account.class, 1L).balance = -1;
+            assertThrows(RuntimeException.class, () -> call("b", overdraw));
         }));
-        Check.equal(balances() + TransactionOnceChecks.entries(), expected);
-        Check.equal(Shop.send("SELECT string_agg(key, ' ') FROM fencepost_requests"), "a");
+        assertEquals(expected, balances() + TransactionOnceChecks.entries());
+        assertEquals("a", Shop.send("SELECT string_agg(key, ' ') FROM fencepost_requests"));
     }
 
-    private void call(String key, Check.Step work) throws Exception {
+    private void call(String key, Threads.Step work) throws Exception {
         keys.transactionOnce(pool, key, Void.class, NOW, own -> {
             work.run();
             return null;
         });
     }
 
-    private void fail(String key, Check.Step work) {
-        Check.fails(ArithmeticException.class, () -> call(key, () -> {
+    private void fail(String key, Threads.Step work) {
+        assertThrows(ArithmeticException.class, () -> call(key, () -> {
             work.run();
             throw new ArithmeticException();
         }));
@@ -198,7 +204,7 @@ final class SpringOnceChecks extends OrmChecks {
         return entry;
     }
 
-    private void inTransaction(Check.Step work) {
+    private void inTransaction(Threads.Step work) {
         transactions().executeWithoutResult(open -> Callbacks.unchecked(work));
     }
 

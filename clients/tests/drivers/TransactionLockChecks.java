@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import fencepost.BusyException;
 import fencepost.Options;
 import fencepost.TransactionLock;
@@ -8,42 +12,45 @@ import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.concurrent.TimeUnit;
+import org.junit.jupiter.api.Test;
 
-/** How a transaction lock waits, on the database in the first argument. */
+/** How a transaction lock waits, on the database in {@code DATABASE_URL}. */
 final class TransactionLockChecks {
+    private static final String URL = "jdbc:" + Shop.URL;
     private static final TransactionLock LOCK = TransactionLock.of("a");
 
-    public static void main(String[] args) throws Exception {
-        Connection holder = begin(args[0]);
+    @Test
+    void waits() throws Exception {
+        Connection holder = begin(URL);
         LOCK.take(holder, Options.tryOnce());
-        leaveAtInterrupt(holder, begin(args[0]));
+        leaveAtInterrupt(holder, begin(URL));
 
-        Future<?> first = Check.onAnotherThread(() -> LOCK.take(begin(args[0]), Options.waitForever()));
+        Future<?> first = Threads.onAnotherThread(() -> LOCK.take(begin(URL), Options.waitForever()));
         while (!hasWaiter(holder)) {
             Thread.sleep(20);
         }
         // Like a waiter in Python, this one never leaves the queue.
-        Check.onAnotherThread(() -> begin(args[0]).createStatement().execute("SELECT pg_advisory_xact_lock("
+        Threads.onAnotherThread(() -> begin(URL).createStatement().execute("SELECT pg_advisory_xact_lock("
                 + "classid::bigint << 32 | objid::bigint) FROM pg_locks WHERE granted AND locktype = 'advisory'"));
 
         Options longerThanTheSocket = Options.waitAtMost(Duration.ofSeconds(4));
-        Check.fails(BusyException.class, () -> LOCK.take(begin(args[0] + "&socketTimeout=3"), longerThanTheSocket));
+        assertThrows(BusyException.class, () -> LOCK.take(begin(URL + "&socketTimeout=3"), longerThanTheSocket));
         holder.commit();
         first.get(10, TimeUnit.SECONDS);
 
         Thread main = Thread.currentThread();
-        Check.onAnotherThread(() -> {
+        Threads.onAnotherThread(() -> {
             Thread.sleep(500);
             main.interrupt();
         });
-        Check.fails(InterruptedException.class, () -> LOCK.take(holder, Options.waitAtMost(Duration.ofSeconds(30))));
-        Check.that(!Thread.interrupted(), "the interrupt was reported twice");
+        assertThrows(InterruptedException.class, () -> LOCK.take(holder, Options.waitAtMost(Duration.ofSeconds(30))));
+        assertFalse(Thread.interrupted(), "the interrupt was reported twice");
         holder.rollback();
     }
 
     private static void leaveAtInterrupt(Connection holder, Connection waiter) throws Exception {
         CompletableFuture<Thread> thread = new CompletableFuture<>();
-        Future<?> wait = Check.onAnotherThread(() -> {
+        Future<?> wait = Threads.onAnotherThread(() -> {
             thread.complete(Thread.currentThread());
             LOCK.take(waiter, Options.waitForever());
         });
@@ -52,8 +59,8 @@ final class TransactionLockChecks {
         }
 
         thread.get().interrupt();
-        Check.fails(InterruptedException.class, wait::get);
-        Check.that(!hasWaiter(holder), "the interrupted thread is still in the queue");
+        assertInstanceOf(InterruptedException.class, Threads.failureOf(wait));
+        assertFalse(hasWaiter(holder), "the interrupted thread is still in the queue");
         waiter.rollback();
     }
 

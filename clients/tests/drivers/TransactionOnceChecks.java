@@ -1,3 +1,7 @@
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import com.zaxxer.hikari.HikariDataSource;
 import fencepost.Fencepost;
 import fencepost.FencepostException;
@@ -14,25 +18,22 @@ import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
+import org.junit.jupiter.api.Test;
 
 /** transactionOnce on plain JDBC, beyond the shared cases. */
 final class TransactionOnceChecks {
     private static final Options NOW = Options.tryOnce();
 
-    private final Fencepost locks;
+    private final Fencepost locks = Processes.openClient();
     private final OnceKeys keys = new OnceKeys();
     private final HikariDataSource pool = Shop.pool(Shop.URL, 8);
 
-    private TransactionOnceChecks(Fencepost locks) {
-        this.locks = locks;
+    TransactionOnceChecks() {
         Shop.send("CREATE TABLE ledger (id serial, entry int)");
     }
 
-    public static void main(String[] args) throws ReflectiveOperationException {
-        Check.runMethod(TransactionOnceChecks::new, args);
-    }
-
     /** The hosts create the table at the same time, and every second transaction rolls back. */
+    @Test
     void crowd() throws Exception {
         Shop.together(8, host -> keys.createOnceTable(pool));
         Shop.together(8, user -> {
@@ -40,85 +41,89 @@ final class TransactionOnceChecks {
                 try (Connection db = pool.getConnection()) {
                     db.setAutoCommit(false);
                     String id = call(db, "order/" + key, Shop.WAIT, insert(key));
-                    Check.equal(Shop.ask(db, "SELECT entry FROM ledger WHERE id = " + id), Integer.toString(key));
+                    assertEquals(Integer.toString(key), Shop.ask(db, "SELECT entry FROM ledger WHERE id = " + id));
                     if (user % 2 == 0) {
                         db.commit();
                     }
                 }
             }
         });
-        Check.equal(Shop.send("SELECT count(*) || ' ' || count(DISTINCT entry) FROM ledger"), "20 20");
+        assertEquals("20 20", Shop.send("SELECT count(*) || ' ' || count(DISTINCT entry) FROM ledger"));
     }
 
     /** The wait outlasts the driver's timeout, and an interrupt ends it. */
+    @Test
     void waits() throws Exception {
         keys.createOnceTable(pool);
         try (Connection first = Shop.begin(Shop.URL); Connection retry = Shop.begin(Shop.URL + "&socketTimeout=2")) {
             String id = call(first, "a", NOW, insert(1));
-            Future<?> waiter = Check.onAnotherThread(() -> Check.equal(call(retry, "a", Shop.WAIT, insert(2)), id));
-            Check.eventually(Shop::hasWaiter);
+            Future<?> waiter = Threads.onAnotherThread(() -> assertEquals(id, call(retry, "a", Shop.WAIT, insert(2))));
+            Threads.eventually(Shop::hasWaiter);
             Thread.sleep(2500);
             first.commit();
             waiter.get();
 
             call(first, "b", NOW, insert(3));
             Thread main = Thread.currentThread();
-            Check.onAnotherThread(() -> {
-                Check.eventually(Shop::hasWaiter);
+            Threads.onAnotherThread(() -> {
+                Threads.eventually(Shop::hasWaiter);
                 main.interrupt();
             });
-            Check.fails(InterruptedException.class, () -> call(retry, "b", Shop.WAIT, insert(4)));
+            assertThrows(InterruptedException.class, () -> call(retry, "b", Shop.WAIT, insert(4)));
         }
     }
 
     /** If the savepoints of the threads interleaved, a failure would undo the work of another. */
+    @Test
     void sharedConnection() throws Exception {
         keys.createOnceTable(pool);
         try (Connection db = Shop.begin(Shop.URL)) {
             Shop.together(6, user -> {
-                Check.Step call = () -> call(db, "key/" + user, NOW, own -> {
+                Threads.Step call = () -> call(db, "key/" + user, NOW, own -> {
                     String id = insert(user).run(own);
                     Thread.sleep(50);
                     return id + 1 / (user % 2);
                 });
                 if (user % 2 == 0) {
-                    Check.fails(ArithmeticException.class, call);
+                    assertThrows(ArithmeticException.class, call::run);
                 } else {
                     call.run();
                 }
             });
             db.commit();
         }
-        Check.equal(entries(), "1 3 5");
+        assertEquals("1 3 5", entries());
     }
 
+    @Test
     void mistakes() throws Exception {
         keys.createOnceTable(pool);
         try (Connection db = Shop.begin(Shop.URL)) {
-            Check.fails(InvalidRequestException.class, () -> call(db, "committed", NOW, own -> {
+            assertThrows(InvalidRequestException.class, () -> call(db, "committed", NOW, own -> {
                 insert(1).run(own);
                 own.commit();
                 return insert(2).run(own);
             }));
             db.commit();
-            Check.equal(statusOf(() -> call(db, "committed", NOW, insert(3))), 410);
-            Check.equal(statusOf(() -> call(db, "a", NOW, own -> call(own, "committed", NOW, insert(4)))), 0);
-            Check.equal(statusOf(() -> call(db, "a\n", NOW, insert(5))), 400);
-            Check.equal(statusOf(() -> call(db, "a", NOW.ttl(Duration.ofSeconds(1)), insert(6))), 0);
-            Check.equal(statusOf(() -> call(db, "a", NOW.keepFor(Duration.ZERO), insert(6))), 0);
-            Check.fails(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", Object.class, NOW, own -> {
+            assertEquals(410, statusOf(() -> call(db, "committed", NOW, insert(3))));
+            assertEquals(0, statusOf(() -> call(db, "a", NOW, own -> call(own, "committed", NOW, insert(4)))));
+            assertEquals(400, statusOf(() -> call(db, "a\n", NOW, insert(5))));
+            assertEquals(0, statusOf(() -> call(db, "a", NOW.ttl(Duration.ofSeconds(1)), insert(6))));
+            assertEquals(0, statusOf(() -> call(db, "a", NOW.keepFor(Duration.ZERO), insert(6))));
+            assertThrows(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", Object.class, NOW, own -> {
                 insert(7).run(own);
                 return new CompletableFuture<>();
             }));
-            Check.fails(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", List.class, NOW, null));
+            assertThrows(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", List.class, NOW, null));
             call(db, "a", NOW, own -> locks.once("outside", String.class, NOW.inTransaction(), lease -> "sent"));
             db.commit();
         }
-        Check.equal(entries(), "1");
-        Check.equal(locks.once("outside", String.class, NOW, lease -> "again"), "sent");
+        assertEquals("1", entries());
+        assertEquals("sent", locks.once("outside", String.class, NOW, lease -> "again"));
     }
 
     /** Beyond five uses of a statement, the driver prepares it on the server, and reads binary values. */
+    @Test
     void values() throws Exception {
         OnceKeys other = keys.table("public.Other-Keys");
         other.createOnceTable(pool);
@@ -127,24 +132,25 @@ final class TransactionOnceChecks {
         List<String> modes = List.of("", "&autosave=always", "&autosave=conservative", "&preferQueryMode=simple");
         for (String mode : modes) {
             try (Connection db = Shop.begin(Shop.URL + mode)) {
-                Check.fails(InvalidRequestException.class, () -> call(db, "no table", NOW, insert(1)));
+                assertThrows(InvalidRequestException.class, () -> call(db, "no table", NOW, insert(1)));
                 for (int round = 0; round < 8; round++) {
                     Options set = NOW.payload(new LinkedHashSet<>(List.of("b", "a")));
-                    Check.that(other.transactionOnce(db, "set" + round, type, set, own -> result) == result, "a copy");
+                    assertTrue(other.transactionOnce(db, "set" + round, type, set, own -> result) == result, "a copy");
                     Options list = NOW.payload(List.of("a", "b"));
-                    Check.equal(other.transactionOnce(db, "set" + round, type, list, null), result);
-                    Check.fails(SQLException.class, () -> other.transactionOnce(db, "failing", String.class, NOW,
+                    assertEquals(result, other.transactionOnce(db, "set" + round, type, list, null));
+                    assertThrows(SQLException.class, () -> other.transactionOnce(db, "failing", String.class, NOW,
                             own -> insert(1).run(own) + Shop.ask(own, "SELECT 1 / 0")));
                 }
                 Options bytes = NOW.payload("é".getBytes(StandardCharsets.UTF_8));
                 other.transactionOnce(db, "bytes", int.class, bytes, own -> 1);
-                Check.equal(other.transactionOnce(db, "bytes", int.class, NOW.payload("é"), own -> 2), 1);
-                Check.equal(Shop.ask(db, "SELECT count(*) FROM ledger"), "0");
+                assertEquals(1, other.transactionOnce(db, "bytes", int.class, NOW.payload("é"), own -> 2));
+                assertEquals("0", Shop.ask(db, "SELECT count(*) FROM ledger"));
             }
         }
     }
 
     /** One call in eight cleans up, so 200 calls fail to do so once in 10^11 runs. */
+    @Test
     void oldKeys() throws Exception {
         keys.createOnceTable(pool);
         Shop.send("INSERT INTO fencepost_requests VALUES ('old', NULL, '1', now() - interval '1 hour')");
@@ -154,11 +160,12 @@ final class TransactionOnceChecks {
             }
             db.commit();
         }
-        Check.equal(Shop.send("SELECT count(*) || ' ' || bool_and(kept_until > now() + '6 days') "
-                + "FROM fencepost_requests"), "200 true");
+        assertEquals("200 true", Shop.send("SELECT count(*) || ' ' || bool_and(kept_until > now() + '6 days') "
+                + "FROM fencepost_requests"));
     }
 
     /** A retry follows each cut, wherever it comes. */
+    @Test
     void cuts() throws Exception {
         keys.createOnceTable(pool);
         Wire wire = new Wire();
@@ -169,7 +176,7 @@ final class TransactionOnceChecks {
                 int own = ++entry;
                 try (Connection db = Shop.begin(wire.url)) {
                     wire.cutAt(request, cut);
-                    Check.fails(SQLException.class, () -> placeOrder(db, own));
+                    assertThrows(SQLException.class, () -> placeOrder(db, own));
                 }
                 wire.cutAt(0, null);
                 try (Connection db = Shop.begin(wire.url)) {
@@ -177,12 +184,12 @@ final class TransactionOnceChecks {
                 }
             }
         }
-        Check.equal(Shop.send("SELECT count(*) || ' ' || count(DISTINCT entry) FROM ledger"), entry + " " + entry);
+        assertEquals(entry + " " + entry, Shop.send("SELECT count(*) || ' ' || count(DISTINCT entry) FROM ledger"));
 
         try (Connection db = Shop.begin(wire.url)) {
             wire.cutAt(0, null);
             placeOrder(db, 0);
-            Check.equal(wire.requests.get(), requests);
+            assertEquals(requests, wire.requests.get());
         }
     }
 
@@ -204,7 +211,7 @@ final class TransactionOnceChecks {
         return db -> Shop.ask(db, "INSERT INTO ledger (entry) VALUES (" + entry + ") RETURNING id");
     }
 
-    private static int statusOf(Check.Step call) {
-        return Check.fails(FencepostException.class, call).httpStatus().orElse(0);
+    private static int statusOf(Threads.Step call) {
+        return assertThrows(FencepostException.class, call::run).httpStatus().orElse(0);
     }
 }

@@ -25,10 +25,10 @@ final class Wire {
         int port = URI.create(Shop.URL).getPort();
         url = Shop.URL.replace(":" + port, ":" + listener.getLocalPort()) + "&sslmode=disable&gssEncMode=disable";
         System.setProperty("com.zaxxer.hikari.aliveBypassWindowMs", "600000"); // the pool's pings would count too
-        Check.onAnotherThread(() -> {
+        Threads.onAnotherThread(() -> {
             while (true) {
                 Socket client = listener.accept();
-                Check.onAnotherThread(() -> relay(client, new Socket(listener.getInetAddress(), port)));
+                Threads.onAnotherThread(() -> relay(client, new Socket(listener.getInetAddress(), port)));
             }
         });
     }
@@ -44,7 +44,7 @@ final class Wire {
         client.setTcpNoDelay(true);
         server.setTcpNoDelay(true);
         AtomicReference<Cut> due = new AtomicReference<>();
-        Check.onAnotherThread(() -> passReplies(server, client, due));
+        Threads.onAnotherThread(() -> passReplies(server, client, due));
         try (client; server) {
             DataInputStream input = new DataInputStream(client.getInputStream());
             server.getOutputStream().write(readMessage(input)); // the startup message has no type

@@ -8,7 +8,8 @@ import { drizzle } from "drizzle-orm/node-postgres";
 import { Fencepost, fenceTable, migrate, transactionLock, unfenceTable } from "fencepost";
 import { CompiledQuery, Kysely, sql as kyselySql, PostgresDialect } from "kysely";
 import pg from "pg";
-import { run, Servers } from "./servers.js";
+import { junit } from "./junit.js";
+import { Servers } from "./servers.js";
 
 const ORDER = { lock: "orders/1", table: "orders", key: { id: 1n } };
 const ADD_ONE = "UPDATE orders SET total = total + 1";
@@ -102,16 +103,18 @@ describe("databases", { concurrency: 3, timeout: 180_000 }, () => {
     await assert.rejects(transactionLock(pool, "b"), /no transaction is open/);
   });
 
-  it("java: a transaction lock keeps its place in the queue, and stops at an interrupt", async (test) => {
+  it("java: a transaction lock keeps its place in the queue, and stops at an interrupt (TransactionLockChecks.waits)", async (test) => {
     const { url } = await new Servers(test).postgres();
-    await run("java", ["-XX:TieredStopAtLevel=1", "TransactionLockChecks", `jdbc:${url}`]);
+    await junit(test, "TransactionLockChecks.waits", { env: { DATABASE_URL: url } });
   });
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
-  it("java: a transaction lock also leaves the queue at an interrupt of a virtual thread", { skip }, async (test) => {
+  it("java: a transaction lock also leaves the queue at an interrupt of a virtual thread (TransactionLockChecks.waits)", {
+    skip,
+  }, async (test) => {
     const { url } = await new Servers(test).postgres();
-    const flags = ["-XX:TieredStopAtLevel=1", "-Dvirtual=true"];
-    await run(`${process.env.NEW_JAVA}`, [...flags, "TransactionLockChecks", `jdbc:${url}`]);
+    const jvm = { java: process.env.NEW_JAVA, flags: ["-Dvirtual=true"], env: { DATABASE_URL: url } };
+    await junit(test, "TransactionLockChecks.waits", jvm);
   });
 
   it("node: migrate and fenceTable need no CLI, and keep the password out of arguments and errors", async (test) => {
@@ -132,10 +135,10 @@ describe("databases", { concurrency: 3, timeout: 180_000 }, () => {
     await check();
   });
 
-  it("java: migrate and fenceTable need no CLI, and keep the password out of arguments and errors", async (test) => {
+  it("java: migrate and fenceTable need no CLI, and keep the password out of arguments and errors (SchemaChecks.changes)", async (test) => {
     const { servers, pool, url } = await setUp(test);
     const { program, check } = await watchProgram(servers, pool, url);
-    await run("java", ["-XX:TieredStopAtLevel=1", "SchemaChecks", `jdbc:${url}`, program]);
+    await junit(test, "SchemaChecks.changes", { env: { DATABASE_URL: url, PROGRAM: program } });
     await check();
   });
 });

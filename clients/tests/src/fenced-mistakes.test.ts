@@ -11,7 +11,8 @@ import { Fencepost, fenceTable, transactionLock } from "fencepost";
 import { CompiledQuery, Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
 import QueryStream from "pg-query-stream";
-import { ask, eventually, run, Servers } from "./servers.js";
+import { junit } from "./junit.js";
+import { ask, eventually, Servers } from "./servers.js";
 
 const ORDER = { lock: "orders/1001", table: "orders", key: { id: 1001 } };
 const BEFORE_EACH_TEST = readFileSync("before-each-test.sql", "utf8");
@@ -204,14 +205,10 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
     assert.deepEqual((await pool.query("SELECT total FROM orders")).rows, [{ total: 1 }]);
   });
 
-  it("java: fenced refuses wrong rows, stops at an interrupt, and recognizes another store's fence", async (test) => {
+  it("java: fenced refuses wrong rows, stops at an interrupt, and recognizes another store's fence (FencedMistakes.beforeTheWork)", async (test) => {
     const { url } = await setUp(test);
-    const { stderr } = await run("java", [
-      "-XX:TieredStopAtLevel=1",
-      "FencedMistakes",
-      `jdbc:${url}`,
-      BEFORE_EACH_TEST,
-    ]);
+    const env = { DATABASE_URL: url, RESET: BEFORE_EACH_TEST };
+    const { stderr } = await junit(test, "FencedMistakes.beforeTheWork", { env });
     assert.match(stderr, /remove the lock around it, or name all rows in one call/);
   });
 });

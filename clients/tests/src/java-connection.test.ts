@@ -5,12 +5,13 @@ import { mkdirSync, symlinkSync, writeFileSync } from "node:fs";
 import { createServer, type Socket } from "node:net";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
-import { run, Servers } from "./servers.js";
+import { type Jvm, junit } from "./junit.js";
+import { Servers } from "./servers.js";
 
 describe("Java's connection to a private service", { concurrency: 3, timeout: 180_000 }, () => {
-  it("java: o2: replies can come in any order, twice, byte by byte or cut short", async (test) => {
+  it("java: o2: replies can come in any order, twice, byte by byte or cut short (ConnectionChecks.oddReplies)", async (test) => {
     const replies: string[] = [];
-    await check(test, "oddReplies", {
+    await check(test, "ConnectionChecks.oddReplies", {
       async mock(socket, requests) {
         for (const [, id, name = ""] of requests.matchAll(/(\d+) GET \S+name=(\S+)/g)) {
           const body = JSON.stringify({ leader: { term_str: "1", word: decodeURIComponent(name) } });
@@ -26,12 +27,13 @@ describe("Java's connection to a private service", { concurrency: 3, timeout: 18
     });
   });
 
-  it("java: many threads get their own replies, also to requests that fill the socket", (test) => check(test, "crowd"));
+  it("java: many threads get their own replies, also to requests that fill the socket (ConnectionChecks.crowd)", (test) =>
+    check(test, "ConnectionChecks.crowd"));
 
-  it("java: r1: a renewal overtakes the large requests that wait for the socket", (test) => {
+  it("java: r1: a renewal overtakes the large requests that wait for the socket (ConnectionChecks.backlog)", (test) => {
     const grant = { owner: "a", remaining_ms: 9000, ends_with_service: false };
     let unread = "";
-    return check(test, "backlog", {
+    return check(test, "ConnectionChecks.backlog", {
       async mock(socket, requests) {
         // The head of a request can be split between two reads.
         unread = (unread + requests).replace(/(\d+) POST \S+\/(take|renew)\S* \d+\n/g, (_head, id, operation) => {
@@ -47,23 +49,25 @@ describe("Java's connection to a private service", { concurrency: 3, timeout: 18
     });
   });
 
-  it("java: a client outlasts the removal of the socket", (test) => check(test, "removedSocket"));
+  it("java: a client outlasts the removal of the socket (ConnectionChecks.removedSocket)", (test) =>
+    check(test, "ConnectionChecks.removedSocket"));
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
-  it("java: virtual threads get their own replies, and a busy carrier costs no lease (r1)", { skip }, async (test) => {
+  it("java: virtual threads get their own replies, and a busy carrier costs no lease (r1) (ConnectionChecks.crowd, ConnectionChecks.busyCarrier)", {
+    skip,
+  }, async (test) => {
     const flags = ["-Dvirtual=true", "-Djdk.virtualThreadScheduler.parallelism=1"];
-    for (const name of ["crowd", "busyCarrier"]) await check(test, name, { java: `${process.env.NEW_JAVA}`, flags });
+    for (const name of ["ConnectionChecks.crowd", "ConnectionChecks.busyCarrier"])
+      await check(test, name, { java: process.env.NEW_JAVA, flags });
   });
 });
 
-interface Setting {
+interface Setting extends Jvm {
   /** Gets the requests in place of the program. */
   mock?: (socket: Socket, requests: string) => unknown;
-  java?: string;
-  flags?: string[];
 }
 
-async function check(test: TestContext, name: string, { mock, java = "java", flags = [] }: Setting = {}) {
+async function check(test: TestContext, name: string, { mock, ...jvm }: Setting = {}) {
   const servers = new Servers(test);
   const { folder } = servers;
   if (mock) {
@@ -77,7 +81,6 @@ async function check(test: TestContext, name: string, { mock, java = "java", fla
   const TMPDIR = `${folder}/tmp`;
   mkdirSync(TMPDIR);
   const FENCEPOST_STORE = (await servers.redis()).url;
-  const env = { ...process.env, FENCEPOST_STORE, TMPDIR, PATH: `${folder}:${process.env.PATH}` };
-  const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, "ConnectionChecks", name];
-  await run(java, args, { env, timeout: 150_000, killSignal: "SIGKILL" });
+  const env = { FENCEPOST_STORE, TMPDIR, PATH: `${folder}:${process.env.PATH}` };
+  await junit(test, name, { ...jvm, env });
 }

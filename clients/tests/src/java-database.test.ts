@@ -5,85 +5,91 @@ import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node
 import { connect } from "node:net";
 import { tmpdir } from "node:os";
 import { describe, it, type TestContext } from "node:test";
-import { eventually, run, Server, Servers } from "./servers.js";
+import { type Jvm, junit } from "./junit.js";
+import { eventually, Server, Servers } from "./servers.js";
 
 /** Without Spring on the class path, the client uses plain JDBC. */
-const JDBC = "classes:lib/*:spring/HikariCP.jar:spring/slf4j-api.jar:spring/slf4j-nop.jar";
-const SPRING = "classes:lib/*:spring/*:hibernate/*";
+const JDBC = ["spring/HikariCP.jar", "spring/slf4j-api.jar", "spring/slf4j-nop.jar"];
+const SPRING = ["spring/*", "hibernate/*"];
 
 const WITH_BOTH = {
-  "FencedStepChecks requests": "fenced needs three requests for any number of rows",
-  "FencedStepChecks cuts": "the database agrees with the outcome of fenced, wherever its connection is cut",
-  "FencedRecipes tenants": "the manual's setup keeps tenants apart behind PgBouncer",
+  "FencedStepChecks.requests": "fenced needs three requests for any number of rows",
+  "FencedStepChecks.cuts": "the database agrees with the outcome of fenced, wherever its connection is cut",
+  "FencedRecipes.tenants": "the manual's setup keeps tenants apart behind PgBouncer",
 };
 
 const WITH_JDBC = {
-  "FencedStepChecks keys": "fenced finds a row by every type of key that the driver knows",
-  "FencedStepChecks driverOptions": "fenced works with the driver's other modes, and keeps the isolation level",
-  "FencedStepChecks oldTable": "fenced refuses a table that lacks the functions, and names the command",
-  "FencedRecipes schemas": "a setup can choose a role and a search_path behind PgBouncer",
-  "FencedRecipes leader": "the manual's leader cannot overwrite its successor, and goes on when it leads again",
-  "HeldLeaseChecks holders": "fenced writes under several locks and under a run, and releases nothing",
-  "HeldLeaseChecks deposedLeader": "a deposed leader gets no new fence, and is rejected",
-  "HeldLeaseChecks overlaps": "calls that overlap under one lease lose no update",
-  "HeldLeaseChecks refusals": "fenced refuses a nested call, and a lease that cannot protect the rows",
-  "HeldLeaseChecks lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
-  "TransactionOnceChecks crowd": "transactionOnce places each order once for a crowd that also rolls back",
-  "TransactionOnceChecks cuts": "transactionOnce places an order once, wherever its connection is cut",
-  "TransactionOnceChecks waits": "transactionOnce waits longer than the driver's timeout, but not after an interrupt",
-  "TransactionOnceChecks sharedConnection": "calls of transactionOnce that overlap on one connection take turns",
-  "TransactionOnceChecks mistakes": "transactionOnce refuses wrong input, futures, and work that commits",
-  "TransactionOnceChecks values": "transactionOnce keeps types, sets and bytes in each mode of the driver",
-  "TransactionOnceChecks oldKeys": "the old keys of transactionOnce go away by themselves",
+  "FencedStepChecks.keys": "fenced finds a row by every type of key that the driver knows",
+  "FencedStepChecks.driverOptions": "fenced works with the driver's other modes, and keeps the isolation level",
+  "FencedStepChecks.oldTable": "fenced refuses a table that lacks the functions, and names the command",
+  "FencedRecipes.schemas": "a setup can choose a role and a search_path behind PgBouncer",
+  "FencedRecipes.leader": "the manual's leader cannot overwrite its successor, and goes on when it leads again",
+  "HeldLeaseChecks.holders": "fenced writes under several locks and under a run, and releases nothing",
+  "HeldLeaseChecks.deposedLeader": "a deposed leader gets no new fence, and is rejected",
+  "HeldLeaseChecks.overlaps": "calls that overlap under one lease lose no update",
+  "HeldLeaseChecks.refusals": "fenced refuses a nested call, and a lease that cannot protect the rows",
+  "HeldLeaseChecks.lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
+  "TransactionOnceChecks.crowd": "transactionOnce places each order once for a crowd that also rolls back",
+  "TransactionOnceChecks.cuts": "transactionOnce places an order once, wherever its connection is cut",
+  "TransactionOnceChecks.waits": "transactionOnce waits longer than the driver's timeout, but not after an interrupt",
+  "TransactionOnceChecks.sharedConnection": "calls of transactionOnce that overlap on one connection take turns",
+  "TransactionOnceChecks.mistakes": "transactionOnce refuses wrong input, futures, and work that commits",
+  "TransactionOnceChecks.values": "transactionOnce keeps types, sets and bytes in each mode of the driver",
+  "TransactionOnceChecks.oldKeys": "the old keys of transactionOnce go away by themselves",
 };
 
 const WITH_SPRING = {
-  "LockWaitChecks overlaps": "transaction locks that overlap on one connection each get their own answer",
-  "LockWaitChecks driverTimeouts": "fenced and a transaction lock wait longer than the driver's timeouts",
-  "LockWaitChecks springTimeout": "the timeout of Spring's transaction ends the wait for a transaction lock",
-  "OrmChecks openInView": "fenced cannot exhaust the pool under open-in-view, and the request goes on",
-  "OrmChecks waitingRequests": "requests hold no connection while fenced waits for the lock",
-  "OrmChecks streamedResult": "fenced leaves a request the connection of a result that it is still reading",
-  "OrmChecks listenersWithHibernate": "fenced cannot exhaust the pool in listeners after Hibernate's commit",
-  "OrmChecks listenersWithJdbc": "fenced cannot exhaust the pool in listeners after JDBC's commit",
-  "OrmChecks wireWithHibernate": "fenced needs three requests with Hibernate too, and survives a cut at each",
-  "OrmChecks sharedCache": "no second-level cache answers the work of fenced",
-  "OrmChecks managerWithSettings": "the work of fenced keeps what the transaction manager has set for it",
-  "SpringOnceChecks callbacks": "failed work of transactionOnce publishes no event, and lets its caller commit",
-  "SpringOnceChecks wrongTransactions": "transactionOnce refuses a transaction that nobody will commit",
-  "SpringOnceChecks hibernate": "failed work of transactionOnce leaves none of Hibernate's writes",
-  "SpringOnceChecks eclipseLink": "failed work of transactionOnce leaves none of EclipseLink's writes",
-  "SpringOnceChecks insideFenced": "transactionOnce commits and rolls back with fenced",
-  "SpringOnceChecks fencedOnAnotherPool": "fenced runs inside the transaction of another DataSource",
+  "LockWaitChecks.overlaps": "transaction locks that overlap on one connection each get their own answer",
+  "LockWaitChecks.driverTimeouts": "fenced and a transaction lock wait longer than the driver's timeouts",
+  "LockWaitChecks.springTimeout": "the timeout of Spring's transaction ends the wait for a transaction lock",
+  "OrmChecks.openInView": "fenced cannot exhaust the pool under open-in-view, and the request goes on",
+  "OrmChecks.waitingRequests": "requests hold no connection while fenced waits for the lock",
+  "OrmChecks.streamedResult": "fenced leaves a request the connection of a result that it is still reading",
+  "OrmChecks.listenersWithHibernate": "fenced cannot exhaust the pool in listeners after Hibernate's commit",
+  "OrmChecks.listenersWithJdbc": "fenced cannot exhaust the pool in listeners after JDBC's commit",
+  "OrmChecks.wireWithHibernate": "fenced needs three requests with Hibernate too, and survives a cut at each",
+  "OrmChecks.sharedCache": "no second-level cache answers the work of fenced",
+  "OrmChecks.managerWithSettings": "the work of fenced keeps what the transaction manager has set for it",
+  "SpringOnceChecks.callbacks": "failed work of transactionOnce publishes no event, and lets its caller commit",
+  "SpringOnceChecks.wrongTransactions": "transactionOnce refuses a transaction that nobody will commit",
+  "SpringOnceChecks.hibernate": "failed work of transactionOnce leaves none of Hibernate's writes",
+  "SpringOnceChecks.eclipseLink": "failed work of transactionOnce leaves none of EclipseLink's writes",
+  "SpringOnceChecks.insideFenced": "transactionOnce commits and rolls back with fenced",
+  "SpringOnceChecks.fencedOnAnotherPool": "fenced runs inside the transaction of another DataSource",
 };
 
 describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
   for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_JDBC })) {
-    it(`java: with JDBC, ${promise}`, (test) => runCheck(test, ["java", "-cp", JDBC], check));
+    it(`java: with JDBC, ${promise} (${check})`, (test) => runCheck(test, check, { libraries: JDBC }));
   }
   for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_SPRING })) {
-    it(`java: with Spring, ${promise}`, (test) => runCheck(test, ["java", "-cp", SPRING], check));
+    it(`java: with Spring, ${promise} (${check})`, (test) => runCheck(test, check, { libraries: SPRING }));
   }
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
-  it("java: a loss during the commit of fenced does not hide its outcome from a virtual thread", { skip }, (test) =>
-    runCheck(test, [`${process.env.NEW_JAVA}`, "-Dvirtual=true", "-cp", JDBC], "HeldLeaseChecks lossDuringCommit"),
+  it(
+    "java: a loss during the commit of fenced does not hide its outcome from a virtual thread (HeldLeaseChecks.lossDuringCommit)",
+    { skip },
+    (test) =>
+      runCheck(test, "HeldLeaseChecks.lossDuringCommit", {
+        java: process.env.NEW_JAVA,
+        flags: ["-Dvirtual=true"],
+        libraries: JDBC,
+      }),
   );
 });
 
-async function runCheck(test: TestContext, [java = "", ...flags]: string[], check: string): Promise<void> {
+async function runCheck(test: TestContext, check: string, jvm: Jvm): Promise<void> {
   const servers = new Servers(test);
   const [redis, postgres] = await Promise.all([servers.redis(), servers.postgres()]);
   symlinkSync(`${process.env.FENCEPOST}`, `${servers.folder}/fencepost`);
   const env = {
-    ...process.env,
     PATH: `${servers.folder}:${process.env.PATH}`,
     FENCEPOST_STORE: `${redis.url}?fence=clock`,
     DATABASE_URL: postgres.url,
     POOLER_URL: /tenants|schemas/.test(check) ? await startPooler(test, postgres) : undefined,
   };
-  const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, ...check.split(" ")];
-  await run(java, args, { env, timeout: 180_000, killSignal: "SIGKILL" });
+  await junit(test, check, { ...jvm, env });
 }
 
 /** Starts PgBouncer in transaction mode, and returns the URL for the role `shop`. */

@@ -1,0 +1,22 @@
+// Runs a JUnit test of ../drivers in a JVM of its own, since many of them pause, signal or end their process.
+
+import assert from "node:assert/strict";
+import type { TestContext } from "node:test";
+import { run } from "./servers.js";
+
+export interface Jvm {
+  java?: string | undefined;
+  flags?: string[];
+  /** The libraries besides the client and JUnit. */
+  libraries?: string[];
+  env?: NodeJS.ProcessEnv;
+}
+
+/** `check` has the form Class.method, and must be in the test's name, so that `./test Class.method` finds it. */
+export function junit(test: TestContext, check: string, { java = "java", flags = [], libraries = [], env }: Jvm = {}) {
+  assert(test.name.includes(check), `add ${check} to the name of this test`);
+  const classPath = ["classes", "lib/*", "jupiter/*", ...libraries].join(":");
+  const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, "-cp", classPath];
+  const options = { env: { ...process.env, ...env }, timeout: 180_000, killSignal: "SIGKILL" } as const;
+  return run(java, [...args, "JUnit", check.replace(".", "#")], options);
+}

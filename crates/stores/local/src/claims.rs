@@ -13,8 +13,8 @@ use std::{
     collections::{HashMap, HashSet},
     path::{Path, PathBuf},
     sync::{
-        Arc, LazyLock, MutexGuard,
-        atomic::{AtomicBool, AtomicU64, Ordering::SeqCst},
+        Arc, LazyLock, MutexGuard, Weak,
+        atomic::{AtomicU64, Ordering::SeqCst},
     },
 };
 
@@ -47,8 +47,6 @@ pub(crate) struct Claims {
     /// How often the watch has reported a removal. It lets a claim notice a removal between its check of the path and
     /// its entry in `held`.
     removals: AtomicU64,
-    /// Whether the directory is watched, or will be once a grant has lasted long enough.
-    pub(crate) watch_is_due: AtomicBool,
     pub(crate) losses: Losses,
     pub(crate) closed: SetOnce<()>,
 }
@@ -60,6 +58,8 @@ pub(crate) struct State {
     pub(crate) waiting: OwnerMap<Ticket>,
     /// The files of released locks, kept open for the next claim.
     idle: HashMap<PathBuf, LockFile>,
+    /// Alive while a task [keeps the watches in place](crate::holding).
+    pub(crate) monitor: Weak<()>,
     pub(crate) watch: Option<DirectoryWatch>,
     /// The watches of the directories in which this client has [seats](crate::seats). They start once a grant has
     /// lasted long enough.
@@ -121,13 +121,7 @@ impl HeldFile {
 
 impl Claims {
     pub(crate) fn new() -> Self {
-        Self {
-            state: Mutex::default(),
-            removals: AtomicU64::new(0),
-            watch_is_due: AtomicBool::new(false),
-            losses: Losses::default(),
-            closed: SetOnce::new(),
-        }
+        Self { state: Mutex::default(), removals: AtomicU64::new(0), losses: Losses::default(), closed: SetOnce::new() }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {

@@ -1,13 +1,23 @@
 //! Writes locks through the back end, so that [`records`] can run its operations on a client.
 //!
-//! To change a lock, [`records`] reads it, computes the next record, and then calls three methods of this file:
+//! To change a lock, [`records`] reads its record (the holders, the waiters and the last fence), computes the next one,
+//! and then calls three methods of this file. After a conflict it starts again.
 //!
-//! 1. `adjust` fits the next record to the server, for example by giving a waiter that polls more time for its offer.
-//! 2. `give_way` waits if the write would overtake a holder that keeps losing the race to renew its lease.
-//!    [`Overtaking`] decides which writes have to pause for such a holder.
-//! 3. `replace` writes the record unless the lock has changed since the read.
+//! 1. `adjust` fits the next record to the server. A waiter that is offered the lock must confirm that in time, so it
+//!    gets longer if it has to poll, or if the server limits the rate of writes.
+//! 2. `give_way` waits for a holder whose renewal is overdue. All clients race for each write, and a distant holder
+//!    would lose every race against busy ones near the server. So these pause after each burst of writes. A write that
+//!    changes only the queue doesn't wait for the end of that pause: `adjust` drops it.
+//! 3. `replace` writes the record unless the lock has changed since the read, and wakes the waiters that it concerns.
 //!
-//! After a conflict it starts again, and the client's tasks then take turns at that lock ([`Lines`]).
+//! The clients share nothing but the lock's value, so each write also leaves metadata for the next writer:
+//!
+//! | field | what the next writer needs it for |
+//! |---|---|
+//! | `revision` | to give each value a higher number than the last |
+//! | `notifiers` | to wake the right clients: a *notifier* is the address of a waiter's client |
+//! | `queue_writes`, `overtakes` | to know whether a burst is over, so that it has to pause |
+//! | `clock_skew_ms` | to warn if its own setting differs, since fences could then fall after a deletion |
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -16,7 +26,7 @@ use super::{
     client::{Client, Snapshot, Version},
     fences::Lead,
     starvation::{self, Overtaking, Pause},
-    value::{LockValue, Metadata, next_revision},
+    value::{LockValue, next_revision},
 };
 use crate::{
     backoff::Backoff,
@@ -50,10 +60,12 @@ impl<B: Backend> Records for Client<B> {
         let concerns_own_waiters = if self.limits.notifies {
             write.notify.contains(&self.notifier)
         } else {
+            // Without notifiers, any waiter that has left the queue may be one of ours.
             next.waiters.len() < seen.record.waiters.len()
         };
 
         let Some(condition) = self.open()?.write(write).await? else {
+            // If this write was an overdue renewal, the client asks the others to give way to its next try.
             if let Err(error) = Box::pin(starvation::request_pause(self, name, seen, next)).await {
                 tracing::debug!(%error, "the client cannot request a pause for its renewal");
             }
@@ -115,7 +127,7 @@ impl<B: Backend> Records for Client<B> {
 }
 
 impl<B: Backend> Client<B> {
-    /// The write that replaces a record, and the value in it.
+    /// Returns the write that replaces the record that was `seen`, and the value in it, which has the next metadata.
     pub(super) fn prepare(
         &self,
         name: &LockName,
@@ -123,35 +135,39 @@ impl<B: Backend> Client<B> {
         next: Record,
     ) -> Result<(Write<B::Version>, LockValue), Error> {
         let (expected, before) = seen.version.clone().map(|version| (version.condition, version.metadata)).unzip();
-        let before = before.unwrap_or_default();
-        let (notifiers, notify) = if self.limits.notifies {
-            before.notifiers_after(&seen.record, &next, self.notifier)
-        } else {
-            Default::default()
-        };
+        let mut metadata = before.unwrap_or_default();
+        let mut notify = Vec::new();
 
-        let revision = next_revision(before.revision, seen.now);
-        // Only a client that knows the server's time roughly has a `Lead`, which keeps its fences rising. It stores its
-        // `clock_skew`, so that a client with another setting can warn.
-        let clock_skew_ms = self.lead.as_ref().map(Lead::clock_skew_ms);
-        let mut metadata = Metadata { revision, notifiers, clock_skew_ms, ..before };
-        // The counts of recent writes tell the next writer whether it has to pause.
+        metadata.revision = next_revision(metadata.revision, seen.now);
+        if self.limits.notifies {
+            (metadata.notifiers, notify) = metadata.notifiers_after(&seen.record, &next, self.notifier);
+        } else {
+            metadata.notifiers.clear();
+        }
         Overtaking::new(self, seen, &next).count(&mut metadata);
+        // A client that knows the server's time exactly has no such setting.
+        metadata.clock_skew_ms = self.lead.as_ref().map(Lead::clock_skew_ms);
 
         let stored = LockValue::new(next, metadata);
         let value = stored.encode();
-        // Newcomers leave room for waiters that become holders, whose entries are longer.
-        let claims = |record: &Record| record.holders.len() + record.waiters.len();
-        let has_newcomer = claims(&stored.record) > claims(&seen.record);
-        let limit = if has_newcomer { self.limits.max_value / 4 * 3 } else { self.limits.max_value };
-        if value.len() > limit {
-            let message = format!("its holders and waiters need more than {} KiB, which is the limit", limit / 1024);
-            return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, message).not_applied());
-        }
+        self.check_size(value.len(), &seen.record, &stored.record)?;
         Ok((Write { key: Key::lock(name), expected, value, notify }, stored))
     }
 
-    /// How the write of `next` has to pause so that it starves no holder (R1). `None` if it may go at once.
+    /// Refuses a value that is too long for the server. A new claim may fill only three quarters of it, which leaves
+    /// room for waiters that become holders, whose entries are longer.
+    fn check_size(&self, bytes: usize, before: &Record, next: &Record) -> Result<(), Error> {
+        let claims = |record: &Record| record.holders.len() + record.waiters.len();
+        let has_newcomer = claims(next) > claims(before);
+        let limit = if has_newcomer { self.limits.max_value / 4 * 3 } else { self.limits.max_value };
+        if bytes > limit {
+            let message = format!("its holders and waiters need more than {} KiB, which is the limit", limit / 1024);
+            return Err(Error::new(ErrorKind::Unavailable, Operation::Claim, message).not_applied());
+        }
+        Ok(())
+    }
+
+    /// How the write of `next` has to pause for an overdue holder (R1). `None` if it may go at once.
     fn required_pause(&self, seen: &Snapshot<B>, next: &Record) -> Option<Pause> {
         Overtaking::new(self, seen, next).pause()
     }

@@ -43,7 +43,8 @@ pub(crate) async fn inspect(client: &Client, only: Option<&LockName>) -> Result<
 
 pub(crate) async fn find_holder(client: &Client, name: &LockName, owner: &Owner) -> Result<Option<Holder>, Failure> {
     let with: [Parameter<'_>; 3] = [&client.namespace.as_str(), &name.as_str(), &owner.as_bytes().as_slice()];
-    let rows = client.connection.call(Statement::InspectOwner, &with).await?;
+    let mut rows = client.connection.call(Statement::InspectOwner, &with).await?;
+    rows.retain(|row| !matches!(row.try_get::<_, Option<&str>>(0), Ok(None))); // without a name, nobody was found
     Ok(holder_among(states(&rows)?, owner))
 }
 

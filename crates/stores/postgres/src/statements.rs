@@ -266,9 +266,7 @@ impl Statement {
                  FROM fencepost.inspect($1, $2)",
                 &[TEXT, TEXT],
             ),
-            Self::InspectOwner => {
-                ("SELECT * FROM fencepost.inspect($1, $2) WHERE owner OPERATOR(pg_catalog.=) $3", &[TEXT, TEXT, BYTES])
-            }
+            Self::InspectOwner => (include_str!("sql/find_holder.sql"), &[TEXT, TEXT, BYTES]),
             Self::List => (include_str!("sql/list.sql"), &[TEXT, TEXT, TEXT, LONG]),
             Self::InspectSeveral => (
                 "SELECT i.* FROM pg_catalog.unnest($2) WITH ORDINALITY AS n (name, nth), \

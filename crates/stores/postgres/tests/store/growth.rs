@@ -184,3 +184,41 @@ async fn w3_the_longest_queue_is_served_in_order() {
         holder = (store, waiter);
     }
 }
+
+/// A service reads the holder before each renewal and resignation, so a thousand candidates would cost a million rows.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs PostgreSQL"]
+async fn finding_a_holder_reads_no_waiters() {
+    let server = migrated(&["shared_preload_libraries=pg_stat_statements", "autovacuum=off"]).await;
+    server.sql("postgres", "CREATE EXTENSION pg_stat_statements");
+    let store = client(&server).await;
+    for (lock, mode) in
+        [("alone", Mode::Exclusive), ("read", Mode::Shared), ("permit", Mode::Permits { count: 2, of: 2 })]
+    {
+        let held = claim_as(lock, TTL, mode);
+        granted(&store, &held).await;
+        let waiter = claim_as(lock, TTL, if mode == Mode::Shared { Mode::Exclusive } else { mode });
+        queued(&store, &waiter).await;
+        let more_waiters = format!(
+            "INSERT INTO fencepost.claims (namespace, name, ticket, owner, ttl, since, seen_until, claimant) \
+             SELECT 'fencepost', '{lock}', 10 + n, substr(sha256(n::text::bytea), 1, 20), 60000, now(), 'infinity', \
+             format('{{\"host\":\"%s\"}}', repeat('h', 1000)) FROM generate_series(1, 2000) AS n"
+        );
+        let listed = store.inspect(Some(held.name())).await.unwrap().remove(0).holders.remove(0);
+        server.sql("postgres", &more_waiters);
+        for claim in [&held, &waiter] {
+            store.find_holder(claim.name(), claim.owner()).await.unwrap(); // the server reads its catalog
+        }
+
+        server.sql("postgres", "SELECT pg_stat_statements_reset()");
+        let mut found = store.find_holder(held.name(), held.owner()).await.unwrap().unwrap();
+        assert!(found.expires_in <= listed.expires_in && found.expires_in > Some(TTL / 2), "{found:?}");
+        found.expires_in = listed.expires_in;
+        assert_eq!(found, listed);
+        assert_eq!(store.find_holder(held.name(), waiter.owner()).await.unwrap(), None);
+        let buffers = "SELECT max((shared_blks_hit + shared_blks_read) / calls) FROM pg_stat_statements \
+                       WHERE query ~ 'fencepost[.](look|inspect)'";
+        let buffers = server.value("postgres", buffers);
+        assert!(buffers.parse::<u32>().unwrap() < 100, "{lock}: the statement has read {buffers} buffers");
+    }
+}

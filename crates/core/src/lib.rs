@@ -64,7 +64,7 @@ pub use {
     host::{future, mutex, process, task},
     requests::{
         answer_limit, batcher, batches, claim_path, cleanup, demand, exchange, hot_locks, known_queue, outage_timer,
-        particulars, per_lock, presence, slots, update, wake_ups,
+        particulars, per_lock, presence, slots, update, wake_ups, window,
     },
     stores::{quorum, record},
     time::{backoff, machine, schedule},

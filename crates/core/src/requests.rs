@@ -16,3 +16,4 @@ pub mod presence;
 pub mod slots;
 pub mod update;
 pub mod wake_ups;
+pub mod window;

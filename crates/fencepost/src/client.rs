@@ -6,6 +6,7 @@ mod closing;
 mod ignored;
 mod labelled;
 pub(crate) mod late_claims;
+mod pacing;
 pub(crate) mod spawned;
 mod stored_passwords;
 pub(crate) mod takeover;
@@ -38,6 +39,7 @@ use self::{
     ignored::IgnoredOptions,
     labelled::LabelledClaimant,
     late_claims::LateClaims,
+    pacing::Paced,
     spawned::Spawned,
     stored_passwords::StoredPasswords,
     takeover::{EndsWith, Neighbours},
@@ -52,7 +54,7 @@ use crate::{
 pub(crate) struct Client {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
-    pub(crate) home: Home,
+    pub(crate) home: Arc<Home>,
     pub(crate) watchdog: Watchdog,
     pub(crate) cleaner: Cleaner,
     pub(crate) spawned: Spawned,
@@ -94,6 +96,8 @@ impl Client {
                 .advise("use `fencepost::blocking` in a program without one")
         })?;
 
+        let home = Arc::new(Home::here());
+        let store = Paced::around(store, &clock, &home);
         let late_claims = LateClaims::new(store, clock.clone(), runtime.clone());
         let store: Arc<dyn Store> = late_claims.clone();
         let (reporter, losses) = LossReporter::channel();
@@ -120,7 +124,7 @@ impl Client {
             with_descendants: OnceLock::new(),
             labelled: LabelledClaimant::default(),
             ignores_descendants: AtomicBool::new(!can_be_taken_over),
-            home: Home::here(),
+            home,
             neighbours: Neighbours::default(),
             lookouts: PerLock::default(),
             busy_answers: PerLock::default(),

@@ -178,7 +178,8 @@ pub trait Cells: fmt::Debug + Send + Sync {
     fn change<'a>(&'a self, change: &'a Change) -> BoxFuture<'a, Result<Changed, Error>>;
 
     /// Completes when the cell may differ from the version `seen`; read it then. Does not poll where the store can send
-    /// messages (W1).
+    /// messages (W1). A client can wait for thousands of cells, so the store must not read all their values at once
+    /// (R1).
     ///
     /// # Cancel safety
     /// Safe.

@@ -4,7 +4,7 @@ use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -15,7 +15,7 @@ use tokio::{
         TcpListener, TcpStream,
         tcp::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::{Notify, mpsc, watch},
+    sync::{Mutex, Notify, mpsc, watch},
     task::JoinSet,
     time::Sleep,
 };
@@ -75,6 +75,10 @@ pub(crate) struct Traffic {
     has_delayed: watch::Sender<bool>,
     /// Whether all delays are over.
     delivers: watch::Sender<bool>,
+    /// How many bytes of replies pass in a second. Zero means that there is no limit.
+    reply_rate: AtomicU32,
+    /// A connection holds this while its replies use the limited link.
+    link: Mutex<()>,
     reply: Notify,
     hang_up: Notify,
 }
@@ -116,6 +120,12 @@ impl Network {
     /// Changes its condition, for open connections too.
     pub fn set(&self, condition: Condition) {
         self.condition.send_replace(condition);
+    }
+
+    /// Limits the bandwidth for replies, or lifts the limit. The connections take turns, as they do on a real link, so
+    /// a reply waits only for the earlier ones of its own connection.
+    pub fn limit_replies(&self, bytes_per_second: Option<u32>) {
+        self.traffic.reply_rate.store(bytes_per_second.unwrap_or(0), Relaxed);
     }
 
     /// How many bytes of requests have arrived at the servers so far.
@@ -369,6 +379,9 @@ async fn arrive(
                 () = becomes_true(&traffic.delivers) => {}
             }
         }
+        if direction == Direction::Reply {
+            traffic.use_link(bytes.len()).await;
+        }
         if to.write_all(&bytes).await.is_err() {
             return;
         }
@@ -376,6 +389,16 @@ async fn arrive(
         match direction {
             Direction::Request(_) => drop(traffic.request_bytes.fetch_add(bytes.len() as u64, Relaxed)),
             Direction::Reply => traffic.reply.notify_waiters(),
+        }
+    }
+}
+
+impl Traffic {
+    /// Takes as long as the limited link needs for so many bytes.
+    async fn use_link(&self, bytes: usize) {
+        if let Some(span) = Duration::from_secs(bytes as u64).checked_div(self.reply_rate.load(Relaxed)) {
+            let _link = self.link.lock().await;
+            tokio::time::sleep(span).await;
         }
     }
 }

@@ -105,8 +105,9 @@ impl Client {
 
     pub(crate) async fn until_changed(&self, key: &LockName, seen: Option<Version>) -> Result<(), Failure> {
         loop {
-            let (found, as_of) = self.read_cell(key).await?;
-            if found.map(|cell| cell.version) != seen {
+            let answer = self.connection.range(exactly(&self.keys.cell(key)).keys_only()).await?;
+            let as_of = revision_of(&answer.header);
+            if answer.kvs.first().map(|found| Version(found.mod_revision.unsigned_abs())) != seen {
                 return Ok(());
             }
 

@@ -26,8 +26,12 @@ use crate::{
 };
 
 pub(crate) async fn read(client: &Client, key: &LockName) -> Result<Option<Cell>, Failure> {
+    read_by(client, Statement::ReadCell, key).await
+}
+
+async fn read_by(client: &Client, statement: Statement, key: &LockName) -> Result<Option<Cell>, Failure> {
     let with: [Parameter<'_>; 2] = [&client.namespace.as_str(), &key.as_str()];
-    let rows = client.connection.call(Statement::ReadCell, &with).await?;
+    let rows = client.connection.call(statement, &with).await?;
     rows.first().map(cell).map(|cell| cell.ok_or_else(failure::unexpected_answer)).transpose()
 }
 
@@ -75,7 +79,7 @@ pub(crate) async fn changed(client: &Arc<Client>, key: &LockName, seen: Option<V
     loop {
         let notified = listening.rung(); // before the read, so that no change is missed (W1)
         let pause = if receives_messages(client).await? { CHECK_EVERY } else { POLL_EVERY };
-        let found = read(client, key).await?;
+        let found = read_by(client, Statement::ReadCellVersion, key).await?;
         if found.as_ref().map(|cell| cell.version) != seen {
             return Ok(());
         }

@@ -146,6 +146,8 @@ pub(crate) enum Statement {
     Force,
     Resize,
     ReadCell,
+    /// Reads a cell with an empty value, for a client that waits for a change.
+    ReadCellVersion,
     ChangeCell,
 }
 
@@ -185,6 +187,7 @@ impl Statement {
                 | Self::InspectOwner
                 | Self::InspectSeveral
                 | Self::ReadCell
+                | Self::ReadCellVersion
         )
     }
 
@@ -283,6 +286,10 @@ impl Statement {
             Self::ReadCell => {
                 ("SELECT value, version, writer, left_ms FROM fencepost.look_at_cell($1, $2)", &[TEXT, TEXT])
             }
+            Self::ReadCellVersion => (
+                "SELECT ''::pg_catalog.bytea AS value, version, writer, left_ms FROM fencepost.look_at_cell($1, $2)",
+                &[TEXT, TEXT],
+            ),
             Self::ChangeCell => (
                 "SELECT value, version, writer, left_ms, done FROM fencepost.change_cell($1, $2, $3, $4, $5, $6, $7)",
                 &[TEXT, TEXT, BYTES, LONG, BYTES, LONG, TEXT],

@@ -93,7 +93,7 @@ pub(crate) async fn until_changed(client: &Arc<Client>, key: &LockName, seen: Op
     }
 }
 
-/// Reads a cell, and lets the server send messages about its changes to `channel`.
+/// Reads a cell without its value, and lets the server send messages about its changes to `channel`.
 async fn watch(client: &Client, key: &LockName, channel: &str) -> Result<Option<Cell>, Failure> {
     let keys = client.keys.cell(key);
     let reply =

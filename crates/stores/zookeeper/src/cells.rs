@@ -27,7 +27,7 @@ use fencepost_core::{
     backoff::jitter,
     cells::{Cell, Change, Changed, Expected, Version},
     clock::{self, wall_unix_ms},
-    error::ErrorKind,
+    error::{ErrorKind, Operation},
     name::LockName,
     owner::{OWNER_BYTES, Owner},
     pruning::Pruning,
@@ -265,7 +265,11 @@ impl Client {
         let path = self.keys.cell(key);
         loop {
             let session = self.any_session().await?;
+            let turn = self.watched_reads.enter(Operation::Update, Some(key)).await.ok();
             let (found, cell) = self.found(&session, &path).await?;
+            if let Some(turn) = turn {
+                turn.end(found.as_ref().map_or(0, |found| found.value.len()));
+            }
             if cell.as_ref().map(|cell| cell.version) != seen {
                 return Ok(());
             }

@@ -13,6 +13,7 @@ use fencepost_core::{
     limits::Ttl,
     name::{LockName, Namespace},
     owner::Owner,
+    window::Window,
 };
 use tokio::sync::Mutex;
 
@@ -43,6 +44,9 @@ pub(crate) struct Client {
     pub(crate) listener: Arc<Listener>,
     /// Locked while the client removes expired cells.
     pub(crate) sweeping: Arc<Mutex<()>>,
+    /// Limits how many waits for a change read their cells at a time, since renewals wait behind those replies (R1).
+    /// The expiry is part of a node's data, so they cannot leave the value out.
+    pub(crate) watched_reads: Arc<Window>,
     warned_of_path: Once,
     pub(crate) clock: Arc<dyn Clock>,
 }
@@ -72,6 +76,7 @@ impl Client {
             claims,
             listener,
             sweeping: Arc::default(),
+            watched_reads: Window::new(clock.clone()),
             warned_of_path: Once::new(),
             clock,
         })

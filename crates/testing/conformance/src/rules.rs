@@ -12,6 +12,7 @@ pub mod crowded_holders;
 pub mod elections;
 pub mod errors;
 pub mod fences;
+pub mod large_reads;
 #[cfg_attr(not(feature = "sites"), allow(dead_code))]
 pub(crate) mod list;
 pub mod listing;

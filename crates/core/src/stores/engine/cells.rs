@@ -190,7 +190,11 @@ pub(super) async fn changed<B: Backend>(
             () = clock::sleep(&*client.clock, pause) => {}
         }
 
-        let cell = match read(client, name).await {
+        let paced = async {
+            let turn = client.watched_reads.enter(Operation::Update, Some(name)).await?;
+            turn.run(read(client, name), |cell| cell.as_ref().map_or(0, |cell| cell.value.len())).await
+        };
+        let cell = match paced.await {
             Err(error) if error.kind() == ErrorKind::Unavailable => return Ok(()), // there may have been a change
             cell => cell?,
         };

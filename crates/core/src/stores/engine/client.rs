@@ -15,6 +15,7 @@ use crate::{
     record::{Lines, Now, records::Seen, waiters::Waiters},
     store::Losses,
     task::Home,
+    window::Window,
 };
 
 pub(super) struct Client<B: Backend> {
@@ -28,6 +29,8 @@ pub(super) struct Client<B: Backend> {
     pub(super) notifier: u32,
     pub(super) lead: Option<Lead>,
     pub(super) lines: Lines,
+    /// Limits the reads of those who wait for a change of a cell, since a back end returns only whole values (R1).
+    pub(super) watched_reads: Arc<Window>,
 }
 
 /// A lock as it was read.
@@ -49,6 +52,7 @@ impl<B: Backend> Client<B> {
             limits: Limits { batch: limits.batch.max(1), ..limits },
             home: Home::here(),
             waiters: Waiters::new(clock.clone()),
+            watched_reads: Window::new(clock.clone()),
             clock,
             losses: Losses::default(),
             notifier: fastrand::u32(..),

@@ -1,9 +1,9 @@
 
--- Reads a cell, and lets a client get messages about its changes.
+-- Reads the header of a cell, and lets a client get messages about its changes.
 --
 -- KEYS     cell, watchers
 -- ARGV     1 channel of a client that listens from now on, or ''
--- Replies  {cell or false, ms until it expires or -1}
+-- Replies  {header or false, ms until it expires or -1}
 
 local channel = ARGV[1]
 local cell, foreign = read_cell()
@@ -13,4 +13,4 @@ if channel ~= '' then
   redis.pcall('HSET', WATCHERS, channel, string.format('%.0f', now_ms + LISTENS_MS))
   redis.pcall('PEXPIRE', WATCHERS, LISTENS_MS)
 end
-return {cell, redis.call('PTTL', CELL)}
+return {cell and cell:sub(1, 58), redis.call('PTTL', CELL)}

@@ -169,6 +169,10 @@ rules! { $
         f4_an_unreadable_fence_is_not_started_again: Store, Disturbs;
     }
     listing {
+    large_reads {
+        r1_a_crowd_at_one_large_cell_holds_up_no_renewal: Store, Slow, Disturbs, Alone;
+        r1_reads_of_many_large_cells_hold_up_no_renewal: Load, Disturbs, Alone;
+    }
         pages_have_each_lock_once_in_the_order_of_names: Store;
         o2_an_owner_token_finds_only_its_own_grant: Store;
     }

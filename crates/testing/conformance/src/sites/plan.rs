@@ -206,6 +206,7 @@ const SELECTION: &[&str] = &[
     "w1_a_change_of_a_cell_is_told",
     "no_version_of_a_cell_comes_twice",
     "a_cell_holds_as_much_as_it_says",
+    "r1_a_crowd_at_one_large_cell_holds_up_no_renewal",
     "everybody_hears_who_leads",
     "c2_every_call_ends_where_nothing_is_answered",
     "c3_namespaces_are_apart",

@@ -27,6 +27,12 @@ pub trait Cause: Default {
     fn is_at_limit(&self) -> bool {
         false
     }
+
+    /// See [`Error::is_crowded`].
+    #[doc(hidden)]
+    fn is_crowded(&self) -> bool {
+        false
+    }
 }
 
 /// A failure, in words that a user can act on. They must contain no secret.
@@ -209,6 +215,9 @@ impl<C: Cause> Failure<C> {
         }
         if self.cause.is_at_limit() {
             error = error.at_limit();
+        }
+        if self.cause.is_crowded() {
+            error = error.crowded();
         }
         error.in_store(C::STORE).about(name)
     }

@@ -48,7 +48,7 @@ pub enum Mode {
 
 impl Mode {
     /// How many permits it takes.
-    pub(crate) fn permits(self) -> u32 {
+    pub fn permits(self) -> u32 {
         match self {
             Self::Permits { count, .. } => count,
             Self::Exclusive | Self::Shared => 0,

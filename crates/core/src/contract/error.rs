@@ -52,6 +52,7 @@ struct Inner {
     owner_is_spent: bool,
     is_read_only: bool,
     is_at_limit: bool,
+    is_crowded: bool,
     operation: Operation,
     message: String,
     advice: Option<String>,
@@ -224,6 +225,7 @@ impl Error {
             owner_is_spent: false,
             is_read_only: false,
             is_at_limit: false,
+            is_crowded: false,
             operation,
             message: message.into(),
             advice: None,
@@ -282,6 +284,18 @@ impl Error {
     pub(crate) fn at_limit(mut self) -> Self {
         self.0.is_at_limit = true;
         self
+    }
+
+    /// Records that the store is healthy, and the request has only lost its races against other clients of the lock.
+    pub(crate) fn crowded(mut self) -> Self {
+        self.0.is_crowded = true;
+        self
+    }
+
+    /// Whether the request failed only because of other clients of the lock, so that the error is no sign of an outage.
+    #[doc(hidden)]
+    pub fn is_crowded(&self) -> bool {
+        self.0.is_crowded
     }
 
     /// Whether a caller with a wait timeout tries again: a retry can help and no queue is full, or the server is

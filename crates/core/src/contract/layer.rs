@@ -11,7 +11,7 @@ use std::{fmt, sync::Arc, time::Duration};
 use crate::{
     capabilities::Capabilities,
     cells::Cells,
-    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Contention, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     diagnosis::Finding,
     error::Error,
     fence::Fence,
@@ -46,6 +46,12 @@ pub trait StoreLayer: fmt::Debug + Send + Sync + 'static {
     /// See [`Store::turn`].
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         self.inner().turn(claim)
+    }
+
+    /// See [`Store::peek`].
+    #[doc(hidden)]
+    fn peek<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Contention>, Error>> {
+        self.inner().peek(claim)
     }
 
     /// See [`Store::renew`].
@@ -170,6 +176,10 @@ impl<L: StoreLayer> Store for L {
 
     fn turn<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Grant, Error>> {
         StoreLayer::turn(self, claim)
+    }
+
+    fn peek<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Contention>, Error>> {
+        StoreLayer::peek(self, claim)
     }
 
     fn renew<'a>(&'a self, claims: &'a [Arc<Claim>]) -> BoxFuture<'a, Vec<Result<Renewal, Error>>> {

@@ -17,7 +17,8 @@ use crate::{
     capabilities::Capabilities,
     cells::Cells,
     claim::{
-        Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal, SERVICE_KEEPS_LABEL,
+        Claim, Claimed, Contention, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal,
+        SERVICE_KEEPS_LABEL,
     },
     diagnosis::Finding,
     error::{Error, ErrorKind, Operation},
@@ -131,6 +132,15 @@ pub trait Store: fmt::Debug + Send + Sync + 'static {
 
     /// Closes the store's connections and ends its background work, without releasing any locks.
     fn close(&self) -> BoxFuture<'_, ()>;
+
+    /// Returns who is in the way of a claim, or `None` if the lock has room for it. Changes nothing.
+    ///
+    /// The client calls this for a claim that has had no answer for long. It is for a store in which the claims of many
+    /// clients hold each other up, while a read still gets through. The default knows of nobody.
+    #[doc(hidden)] // for the MySQL store
+    fn peek<'a>(&'a self, _claim: &'a Claim) -> BoxFuture<'a, Result<Option<Contention>, Error>> {
+        Box::pin(std::future::ready(Ok(None)))
+    }
 
     // Optional: more primitives
 

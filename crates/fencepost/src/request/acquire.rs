@@ -87,6 +87,13 @@ struct Progress {
     last_answer: Option<(Moment, Result<Contention, Error>)>,
 }
 
+impl Progress {
+    /// Whether the store has neither said that the lock is busy, nor shown that it is unavailable.
+    fn lacks_answer(&self) -> bool {
+        self.last_answer.as_ref().is_none_or(|(_, answer)| answer.as_ref().is_err_and(Error::is_crowded))
+    }
+}
+
 impl Acquire {
     fn new(client: Arc<Client>, claim: Claim, upkeep: Upkeep) -> Self {
         let _pending = client.cleaner.begin();
@@ -264,21 +271,31 @@ impl Acquire {
 
     /// Completes at the end of the wait timeout, and returns its length.
     ///
-    /// Shortly before the end, it asks again who holds the lock, so that "busy" names the present holder. It also
-    /// extends a very short timeout until the store's first answer, up to [`FIRST_ANSWER_WITHIN`].
+    /// After each quarter of that time, a claim that has no answer peeks whether the lock is busy. Shortly before the
+    /// end, it asks again who holds the lock, so that "busy" names the present holder. It also extends a very short
+    /// timeout until the store's first answer, up to [`FIRST_ANSWER_WITHIN`].
     async fn waiting_time_over(&self, wait: Wait) -> Duration {
         let Wait::AtMost(span) = wait else { return std::future::pending().await };
         let clock = &*self.client.clock;
         let began = clock.now();
-        let ahead = REFRESH_BEFORE_END.min(span / 4);
-        clock.sleep_until(began.after(span - ahead)).await;
+        clock.sleep_until(began.after(span / 4)).await;
         // From now on, the client keeps the answers to its other claims for this lock, even after those have ended.
         let shared = self.client.busy_answers.get(self.claim().name());
+        let ask = || async {
+            for quarter in 1..=3 {
+                clock.sleep_until(began.after(span / 4 * quarter)).await;
+                if self.with_progress(|progress| progress.lacks_answer()) {
+                    shared.peek(&*self.client.store, clock, &self.claim(), began).await;
+                }
+            }
+            clock.sleep_until(began.after(span - REFRESH_BEFORE_END.min(span / 4))).await;
+            self.refresh_holder().await;
+        };
         let end = clock.sleep_until(began.after(span));
         tokio::pin!(end);
         tokio::select! {
             biased;
-            () = Box::pin(self.refresh_holder()) => end.await,
+            () = Box::pin(ask()) => end.await,
             () = &mut end => {}
         }
         if span < FIRST_ANSWER_WITHIN {
@@ -290,8 +307,11 @@ impl Acquire {
 
     /// Takes the answer to another claim, if this one has none of its own.
     fn adopt_answer(&self, shared: &BusyAnswer, began: Moment) {
-        if let Some((at, busy)) = shared.for_claim(&self.claim(), began) {
-            self.with_progress(|progress| _ = progress.last_answer.get_or_insert((at, Ok(busy))));
+        let mut progress = self.progress.lock();
+        if progress.lacks_answer()
+            && let Some((at, busy)) = shared.for_claim(&self.claim(), began)
+        {
+            progress.last_answer = Some((at, Ok(busy)));
         }
     }
 

@@ -10,12 +10,12 @@ mod queueing;
 use std::sync::Arc;
 
 use fencepost_core::{
-    claim::{Claim, Claimed, Grant, Mode, Patience, Want},
+    claim::{Claim, Claimed, Contention, Grant, Mode, Patience, Want},
     claim_path::{ClaimPath, PathChoice},
     error::{Error, Operation},
     future::boxed,
     presence::Presence,
-    record::{CONFIRM_WITHIN, ClaimOutcome},
+    record::{CONFIRM_WITHIN, ClaimOutcome, Records, records::Seen},
     refusal::Refusal,
 };
 
@@ -52,6 +52,20 @@ pub(crate) async fn turn(client: &Arc<Client>, queued: &Claim) -> Result<Grant, 
 
 pub(crate) async fn claim(client: &Arc<Client>, claim: &Claim, patience: Patience) -> Result<Claimed, Error> {
     claim_in_session(client, claim, patience, Step::Take).await
+}
+
+/// Returns who is in the way of the claim, by one short read.
+pub(crate) async fn peek(client: &Client, claim: &Claim) -> Result<Option<Contention>, Error> {
+    // Otherwise the claim waits only for the connection, and a peek would add to that wait.
+    if !client.is_contending(claim.name()) {
+        return Ok(None);
+    }
+    let _peeking = client.peeking.lock().await;
+    let Seen { mut record, now, .. } = Excerpts::for_holder(client, claim.owner()).read(claim.name()).await?;
+    Ok(match record.claim(now, claim, Patience::Queue) {
+        Ok(ClaimOutcome::Queued(busy)) => Some(Contention { ahead: None, ..busy }),
+        _ => None,
+    })
 }
 
 /// In `mode=session`, the claim names the liveness lock of the connection, and only an answer on that connection

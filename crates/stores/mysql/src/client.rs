@@ -30,6 +30,7 @@ use crate::{
     crowd::Entry,
     failure::{self, FENCE_ADVICE, Failure, STORE, unless_conflict},
     gate::Gate,
+    holders::Holders,
     known_rows::{self, KnownRows},
     liveness_lock::LivenessLock,
     prepared::Statement,
@@ -46,6 +47,18 @@ const CHUNK: usize = 250;
 /// How often a waiter sends a change that gives way, and the first and the longest pause after it.
 const LATE_TRIES: u32 = 5;
 const LATE_PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
+
+/// How much of its row a record has.
+pub(crate) enum Extent {
+    Whole,
+    /// Of the queue, it has only [the front](statements::replace_front), which ends at this byte of the column
+    /// `others`.
+    Front {
+        end: usize,
+    },
+    /// It has only a [summary](crate::holders) of these holders.
+    Summary(Holders),
+}
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -66,6 +79,8 @@ pub(crate) struct Client {
     /// The steps of all listings.
     pub(crate) listings: Lines,
     pub(crate) gates: PerLock<Gate<Entry>>,
+    /// Locked during a peek. Peeks pass other statements, so many at a time would hold up the renewals.
+    pub(crate) peeking: tokio::sync::Mutex<()>,
     pub(crate) known_rows: KnownRows,
     pub(crate) cell_reads: Reads<Cell>,
     pub(crate) lock_reads: Reads<Arc<LockState>>,
@@ -92,6 +107,7 @@ impl Client {
             table_lock: tokio::sync::Mutex::default(),
             listings: Lines::default(),
             gates: PerLock::default(),
+            peeking: tokio::sync::Mutex::default(),
             known_rows: KnownRows::default(),
             cell_reads: Reads::default(),
             lock_reads: Reads::default(),
@@ -138,25 +154,28 @@ impl Client {
         Err(trail.conclude(failure::crowded()))
     }
 
-    /// Replaces the row that was `seen`, or [its front](statements::replace_front). `None` if it has changed since.
+    /// Replaces the row that was `seen`. `None` if it has changed since.
     pub(crate) async fn write(
         &self,
         name: &LockName,
         seen: &Seen<Version>,
         version: Option<Version>,
         next: &Record,
-        front_end: Option<usize>,
+        extent: Extent,
         trail: &Trail,
     ) -> Result<Option<Version>, Error> {
         let versions = seen.version.zip(version).map(<[Version; 2]>::from);
         let write = |others: &str| statements::write(&self.namespace, name, versions, next, others);
-        let others = statements::others_of(next);
+        let others = match &extent {
+            Extent::Summary(holders) => Some(holders.to_json()),
+            Extent::Whole | Extent::Front { .. } => statements::others_of(next),
+        };
         let known = self.known_rows.get(name);
         let is_known = versions.is_some_and(|[found, _]| found.number == known.version);
-        let statement = match (&others, front_end) {
+        let statement = match (&others, &extent) {
             (None, _) => write("NULL"),
-            (Some(front), Some(front_end)) => write(&statements::replace_front(front, front_end)),
-            (Some(others), None) => match is_known.then(|| known.edit_to(others)).flatten() {
+            (Some(front), Extent::Front { end }) => write(&statements::replace_front(front, *end)),
+            (Some(others), _) => match is_known.then(|| known.edit_to(others)).flatten() {
                 Some(edit) => format!("{} AND CRC32(others) = {}", write(&edit), known.checksum),
                 None => write(&statements::bytes(others)),
             },
@@ -166,8 +185,11 @@ impl Client {
         if written.map_err(|failure| failure.error(Operation::Claim, Some(name)))?.is_none() {
             return Ok(None);
         }
-        if let (Some(version), None) = (version, front_end) {
-            self.known_rows.remember(name, version.number, &others.unwrap_or_default());
+        if let (Some(version), Extent::Whole | Extent::Summary(_)) = (version, &extent)
+            && let Some(copy) = self.known_rows.remember(name, version.number, &others.unwrap_or_default())
+            && let Extent::Summary(holders) = extent
+        {
+            copy.set_holders(holders);
         }
         Ok(Some(version.unwrap_or_default()))
     }
@@ -193,6 +215,11 @@ impl Client {
         work: BoxFuture<'_, Result<T, Error>>,
     ) -> Result<T, Error> {
         self.arrivals.in_turn(name, &*self.clock, self.in_line(name, work)).await
+    }
+
+    /// Whether the client's requests for this lock need more than the statement for a free lock.
+    pub(crate) fn is_contending(&self, name: &LockName) -> bool {
+        self.changes.is_used(name) || self.gates.find(name).is_some_and(|gate| gate.is_closed())
     }
 
     /// Acquires or releases a signal lock in the background, unless the change of the row has done so.
@@ -281,7 +308,7 @@ impl Records for Client {
             let known = self.known_rows.get(name);
             let others = known_rows::unless_known(&known.version.to_string(), &known.checksum.to_string());
             let mut row = self.connection.call(statements::read(&self.namespace, name, &others)).await?.only_row()?;
-            self.known_rows.complete(name, &known, &mut row);
+            self.known_rows.complete(name, known, &mut row);
             self.up_to_date(statements::seen(&row, sent)?).await
         };
         read.await.map_err(|failure| failure.error(Operation::Claim, Some(name)))
@@ -289,7 +316,7 @@ impl Records for Client {
 
     async fn replace(&self, name: &LockName, seen: &Seen<Version>, next: &Record) -> Result<Option<Version>, Error> {
         let version = seen.version.map(|found| found.after(&seen.record, next));
-        self.write(name, seen, version, next, None, &Trail::default()).await
+        self.write(name, seen, version, next, Extent::Whole, &Trail::default()).await
     }
 
     fn lines(&self) -> &Lines {

@@ -45,6 +45,8 @@ pub(crate) enum Outcome {
     Released(Release),
     Alone,
     InLine,
+    /// The batch has met too many conflicts.
+    Unserved,
 }
 
 impl Entry {
@@ -67,7 +69,8 @@ impl Entry {
         match &self.request {
             _ if record.holds(self.owner()) => Ok(Outcome::Alone),
             Request::Release(holding) if !record.queues(&holding.owner) => self.apply(record, now),
-            _ => Ok(Outcome::InLine),
+            _ if self.caller.is_closed() => Ok(Outcome::InLine),
+            _ => Ok(Outcome::Unserved),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Reads and changes the row of a lock without moving its whole queue.
+//! Reads and changes the row of a lock without moving its whole queue, or [handling all its holders](crate::holders).
 //!
 //! # Design
 //!
@@ -25,13 +25,14 @@ use fencepost_core::{
 };
 
 use crate::{
-    client::Client,
+    client::{Client, Extent},
     cut::Cut,
     failure::{self, Failure},
+    holders::Summary,
     known_rows::{KnownRow, unless_known},
     prepared::Template,
     receipt::{Row, column},
-    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, OTHERS_COLUMN, QUEUE_START, Version},
+    statements::{self, HOLDER_COLUMNS, NOW, OTHERS, OTHERS_COLUMN, QUEUE_KEY, QUEUE_START, Version},
     templates::{self, ROW},
 };
 
@@ -41,7 +42,6 @@ pub(crate) const REACH: u64 = 1024;
 const WHOLE: u64 = 1 << 24;
 /// By how much the reach grows if it was too short.
 const GROWTH: u64 = 3;
-const QUEUE_KEY: &[u8] = b"\"waiters\":";
 
 /// The records of a client, as far as one operation needs them.
 pub(crate) struct Excerpts<'a> {
@@ -52,11 +52,24 @@ pub(crate) struct Excerpts<'a> {
     trail: Option<&'a Trail>,
     reach: Mutex<u64>,
     last: Mutex<Option<Cut>>,
+    detail: Mutex<Detail>,
+}
+
+/// Whether the records list each of many holders.
+enum Detail {
+    EachHolder,
+    /// The operation concerns no holder but the claim's own. This has the summary in the last record, if it had one.
+    OwnHolder(Option<Summary>),
 }
 
 impl<'a> Excerpts<'a> {
     pub(crate) fn for_claim(client: &'a Client, claim: &'a Claim) -> Self {
-        Self { trail: Some(claim.holding.trail()), ..Self::around(client, claim.owner()) }
+        Self { trail: Some(claim.holding.trail()), ..Self::for_holder(client, claim.owner()) }
+    }
+
+    /// For an operation that looks at no other holder than `owner`, except through the rules of the record.
+    pub(crate) fn for_holder(client: &'a Client, owner: &Owner) -> Self {
+        Self { detail: Mutex::new(Detail::OwnHolder(None)), ..Self::around(client, owner) }
     }
 
     pub(crate) fn around(client: &'a Client, owner: &Owner) -> Self {
@@ -64,7 +77,8 @@ impl<'a> Excerpts<'a> {
     }
 
     pub(crate) fn around_first_waiters(client: &'a Client) -> Self {
-        Self { client, owner: None, trail: None, reach: Mutex::new(REACH), last: Mutex::new(None) }
+        let detail = Mutex::new(Detail::EachHolder);
+        Self { client, owner: None, trail: None, reach: Mutex::new(REACH), last: Mutex::new(None), detail }
     }
 
     /// The cut of the last record. `None` if it has the whole queue.
@@ -87,8 +101,10 @@ impl<'a> Excerpts<'a> {
             let mut row =
                 client.connection.call(query(&client.namespace, name, owner, reach, &known)).await?.only_row()?;
             let is_whole = row.get(OTHERS_COLUMN + 1) == Some(&mysql_async::Value::NULL);
-            if is_whole {
-                client.known_rows.complete(name, &known, &mut row);
+            let copy = if is_whole { client.known_rows.complete(name, known, &mut row) } else { None };
+            if let Some(seen) = self.summarize(copy.as_deref(), &row, sent) {
+                *self.last.lock() = None;
+                return client.up_to_date(seen).await;
             }
             if let Some((seen, cut)) = parse(row, sent, owner)? {
                 *self.last.lock() = cut;
@@ -99,6 +115,29 @@ impl<'a> Excerpts<'a> {
             }
             *self.reach.lock() = reach * GROWTH;
         }
+    }
+
+    /// Reads a row with a summary of the holders in its `copy`, if the operation and the row allow one.
+    fn summarize(&self, copy: Option<&KnownRow>, row: &Row, sent: Sent) -> Option<Seen<Version>> {
+        let Detail::OwnHolder(last) = &mut *self.detail.lock() else { return None };
+        *last = None;
+        let holders = copy?.holders()?;
+        let without_others = [row.get(..OTHERS_COLUMN)?, &[mysql_async::Value::NULL]].concat();
+        let mut seen = statements::seen(&without_others, sent).ok().filter(|seen| seen.record.holders.is_empty())?;
+        let now = seen.now.or_later_by(self.client.clock.now().since(sent.moment()));
+        last.insert(Summary::of(holders, self.owner?, now, self.client.connection.liveness())?).fill(&mut seen.record);
+        Some(seen)
+    }
+
+    /// How much of the row `next` has, if its queue is whole. `None` if it lacks holders that the change concerns.
+    fn extent_of(&self, next: &Record) -> Option<Extent> {
+        let mut detail = self.detail.lock();
+        let Detail::OwnHolder(Some(summary)) = &*detail else { return Some(Extent::Whole) };
+        let holders = summary.expand(next);
+        if holders.is_none() {
+            *detail = Detail::EachHolder;
+        }
+        holders.map(Extent::Summary)
     }
 }
 
@@ -116,7 +155,10 @@ impl Records for Excerpts<'_> {
         let own_trail = Trail::default();
         let trail = self.trail.unwrap_or(&own_trail);
         let version = seen.version.map(|found| found.after(&seen.record, next));
-        let Some(cut) = self.cut() else { return self.client.write(name, seen, version, next, None, trail).await };
+        let Some(cut) = self.cut() else {
+            let Some(extent) = self.extent_of(next) else { return Ok(None) };
+            return self.client.write(name, seen, version, next, extent, trail).await;
+        };
         let (front, distant) = seen.record.waiters.split_at(cut.front);
         let was_in_front = |place: &StoredWaiter| front.iter().any(|before| before.owner == place.owner);
         if !next.waiters.first().is_some_and(was_in_front) {
@@ -129,7 +171,8 @@ impl Records for Excerpts<'_> {
             return Ok(None);
         };
         let new_front = Record { waiters: kept.to_vec(), ..next.clone() };
-        let written = self.client.write(name, seen, version, &new_front, Some(cut.front_end), trail).await?;
+        let written =
+            self.client.write(name, seen, version, &new_front, Extent::Front { end: cut.front_end }, trail).await?;
         let place = kept.iter().position(|place| Some(place.owner) == cut.owner);
         let ahead = place.unwrap_or(cut.ahead.saturating_sub(front.len() - kept.len()));
         *self.last.lock() = Some(Cut { ahead, front: kept.len(), ..cut });
@@ -153,7 +196,7 @@ pub(crate) fn is_long(reach: &str) -> String {
 /// Completes the column `others` of a row that was cut before its queue.
 pub(crate) fn close_before_queue(row: &mut Row, before: &[u8]) {
     if let Some(others) = row.get_mut(OTHERS_COLUMN) {
-        *others = [before, QUEUE_KEY, b"[]}"].concat().into();
+        *others = [before, QUEUE_KEY.as_bytes(), b"[]}"].concat().into();
     }
 }
 
@@ -192,7 +235,7 @@ fn parse(mut row: Row, sent: Sent, owner: Option<Owner>) -> Result<Option<Parsed
 
     let text: Vec<u8> = column(&row, OTHERS_COLUMN)?;
     let place: Option<String> = column(&row, OTHERS_COLUMN + 2)?;
-    let start = text.windows(QUEUE_KEY.len()).position(|bytes| bytes == QUEUE_KEY);
+    let start = text.windows(QUEUE_KEY.len()).position(|bytes| bytes == QUEUE_KEY.as_bytes());
     let (Some(place), Some(start)) = (place, start) else { return Ok(None) };
     close_before_queue(&mut row, &text[..start]);
 

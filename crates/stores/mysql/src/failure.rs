@@ -32,6 +32,8 @@ pub(crate) enum Cause {
     NoTable,
     /// Another statement changed the row at the same time: look again.
     Conflict,
+    /// The statement gave way to those of other waiters, each time that the client sent it.
+    Crowded,
     /// Another transaction has locked the row.
     Locked,
     /// The server takes no writes. That can pass: a replica is promoted.
@@ -43,6 +45,10 @@ impl fencepost_core::failure::Cause for Cause {
 
     fn is_read_only(&self) -> bool {
         *self == Self::ReadOnly
+    }
+
+    fn is_crowded(&self) -> bool {
+        *self == Self::Crowded
     }
 }
 
@@ -100,6 +106,7 @@ pub(crate) fn table_locked() -> Failure {
 pub(crate) fn crowded() -> Failure {
     Failure::unavailable("more clients join or leave the lock's queue than the server can write")
         .advise("spread them over time or over more locks, or give the server a faster disk")
+        .because(Cause::Crowded)
 }
 
 pub(crate) fn unexpected_answer() -> Failure {

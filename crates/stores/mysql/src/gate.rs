@@ -65,6 +65,11 @@ impl<E> Gate<E> {
         Pass { _counted: self.passes.subscribe(), _gate: self.clone() }
     }
 
+    /// Whether requests wait for a batch, or are in one.
+    pub(crate) fn is_closed(&self) -> bool {
+        self.waiting.lock().is_some()
+    }
+
     /// Completes when no request has a pass.
     pub(crate) async fn passes_returned(&self) {
         self.passes.closed().await;
@@ -75,6 +80,11 @@ impl<E> Gate<E> {
         let mut waiting = self.waiting.lock();
         waiting.take_if(|entries| entries.is_empty());
         waiting.as_mut().map(|entries| entries.drain(..entries.len().min(MAX_BATCH)).collect())
+    }
+
+    /// Lets requests of the last batch wait for the next one, ahead of those that have come since.
+    pub(crate) fn put_back(&self, entries: Vec<E>) {
+        self.waiting.lock().get_or_insert_default().splice(..0, entries);
     }
 
     /// Opens the gate and drops the requests that wait, after their task has ended with its runtime.

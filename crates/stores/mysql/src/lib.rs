@@ -44,6 +44,7 @@ mod failure;
 pub mod fenced;
 mod gate;
 mod holder;
+mod holders;
 mod idle;
 mod known_rows;
 mod listener;

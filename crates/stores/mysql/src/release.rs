@@ -11,7 +11,7 @@ use fencepost_core::{
     record::records,
 };
 
-use self::Step::{Free, HandOver, Leave, LeaveIfJoined, LeaveReaders};
+use self::Step::{Free, HandOver, HandOverInLongQueue, Leave, LeaveIfJoined, LeaveReaders};
 use crate::{
     batch,
     client::Client,
@@ -23,10 +23,15 @@ use crate::{
     statements, templates,
 };
 
+/// With so many waiters, a hand-over that cuts bytes costs the server less than one that parses the queue. The client
+/// counts only its own, since it does not learn who joins behind them.
+const LONG_QUEUE: usize = 16;
+
 /// A statement that can end a claim by itself. The client tries the likeliest first.
 enum Step {
     Free,
     HandOver,
+    HandOverInLongQueue,
     Leave,
     /// As `Leave`, for a claim that was cancelled on its way. It may also be a holder, who must not stand behind
     /// waiters.
@@ -75,6 +80,9 @@ async fn remove_from_row(client: &Client, holding: &Holding, known: Known) -> Re
     let Known { is_waiter, has_waited } = known;
     let steps: &[Step] = match holding.wants()[0].mode {
         Mode::Exclusive if is_waiter => &[Leave, HandOver, Free],
+        Mode::Exclusive if client.waiters.count(name) >= LONG_QUEUE => {
+            &[HandOverInLongQueue, HandOver, Free, LeaveIfJoined]
+        }
         Mode::Exclusive if has_waited || client.waiters.is_awaited(name) => &[HandOver, Free, LeaveIfJoined],
         Mode::Exclusive => &[Free, HandOver, LeaveIfJoined],
         _ if is_waiter => &[Leave],
@@ -85,13 +93,13 @@ async fn remove_from_row(client: &Client, holding: &Holding, known: Known) -> Re
 
     for step in steps {
         if apply(client, holding, step).await? {
-            if let HandOver = step {
+            if let HandOver | HandOverInLongQueue = step {
                 client.waiters.note_hand_over(name);
             }
             return Ok(Release::Released);
         }
     }
-    let by_record = async { records::release(&Excerpts::around(client, &holding.owner), holding).await };
+    let by_record = async { records::release(&Excerpts::for_holder(client, &holding.owner), holding).await };
     client.in_line(name, boxed(by_record)).await
 }
 
@@ -107,6 +115,9 @@ async fn apply(client: &Client, holding: &Holding, step: &Step) -> Result<bool, 
     let changed = match step {
         Free => client.change_once(templates::release(namespace, holding)).await.map_err(failed),
         HandOver => client.change_once(templates::hand_over(namespace, holding)).await.map_err(failed),
+        HandOverInLongQueue => {
+            client.change_once(templates::hand_over_in_long_queue(namespace, holding)).await.map_err(failed)
+        }
         Leave => {
             let statement = templates::leave(namespace, holding).into();
             let leaving =

@@ -1,12 +1,15 @@
 //! One connection to one server. A task of its own owns it and sends one statement after the other, so a caller can
 //! drop its future at any point without breaking the connection (C1).
 //!
+//! The statements wait in three [lanes](Lane), so that a flood of one kind doesn't keep the others waiting (R1).
+//!
 //! # Design
 //!
-//! **The task marks a renewal, not the statement.** A renewal reads and replaces records by the core's functions, as a
+//! **The task chooses the lane, not the statement.** A renewal reads and replaces records by the core's functions, as a
 //! claim does. Rejected: a parameter through all of them, which only this store needs.
 
 use std::{
+    collections::VecDeque,
     sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
@@ -32,27 +35,43 @@ use crate::{
     signal_lock::SignalLocks,
 };
 
-/// The most statements that wait for their turn on the connection.
+/// The most statements that wait in one lane.
 const QUEUE: usize = 64;
+/// So many releases go in a row, before the other statements have their turn again.
+const RELEASES_IN_A_ROW: usize = 8;
 /// After such a pause the server may have closed the connection.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The time for a ping on a connection that the client doubts, beyond the three round trips of its set-up.
 const PING_WITHIN: Duration = Duration::from_millis(250);
 
-tokio::task_local! {
-    static RENEWING: ();
+/// Where a statement waits for the connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// It passes all others. This is for renewals, and for the peek of a claim whose wait timeout is running out.
+    Urgent,
+    /// It lets later statements pass, since a caller can release hundreds of locks at once. It passes no earlier one,
+    /// which may acquire the signal lock that it releases.
+    Release,
+    Other,
 }
 
-/// Lets the statements of `renewal` pass the others that wait for the connection (R1).
-pub(crate) async fn first<T>(renewal: impl Future<Output = T>) -> T {
-    RENEWING.scope((), renewal).await
+tokio::task_local! {
+    static LANE: Lane;
+}
+
+impl Lane {
+    /// Puts all statements of `operation` into this lane.
+    pub(crate) fn carry<F: Future>(self, operation: F) -> impl Future<Output = F::Output> {
+        LANE.scope(self, operation)
+    }
 }
 
 /// A connection. It ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Session {
     requests: mpsc::Sender<Request>,
-    renewals: mpsc::Sender<Request>,
+    urgent: mpsc::Sender<Request>,
+    releases: mpsc::Sender<Request>,
     health: Arc<Health>,
     pub(crate) server: Server,
     pub(crate) signal_locks: Arc<SignalLocks>,
@@ -66,7 +85,7 @@ pub(crate) struct Session {
 struct Request {
     statement: Statement,
     delivery: Delivery,
-    is_renewal: bool,
+    is_urgent: bool,
     answer: Option<oneshot::Sender<Result<Answer, Failure>>>,
 }
 
@@ -83,7 +102,8 @@ impl Session {
         let began = clock.now();
         let server = Server::set_up(&mut connection, address).await.map_err(Failure::not_applied)?;
         let (requests, others) = mpsc::channel(QUEUE);
-        let (renewals, first) = mpsc::channel(QUEUE);
+        let (urgent, first) = mpsc::channel(QUEUE);
+        let (releases, last) = mpsc::channel(QUEUE);
         let health = Arc::new(Health::queued(AnswerLimit::new(timeout)));
         let signal_locks =
             Arc::new(if server.has_signal_locks() { SignalLocks::enabled() } else { SignalLocks::disabled() });
@@ -96,7 +116,7 @@ impl Session {
             connection,
             cache,
             signal_locks.clone(),
-            Queue { first, others, idle, idle_check, used, ping_within },
+            Queue { first, others, last, round: VecDeque::new(), idle, idle_check, used, ping_within },
             health.clone(),
             silence,
             clock,
@@ -104,7 +124,8 @@ impl Session {
 
         Ok(Self {
             requests,
-            renewals,
+            urgent,
+            releases,
             health,
             is_established: server.is_established().into(),
             server,
@@ -144,7 +165,7 @@ impl Session {
         let _ = self.requests.try_send(Request {
             statement,
             delivery: Delivery::Repeatable,
-            is_renewal: false,
+            is_urgent: false,
             answer: None,
         });
     }
@@ -152,9 +173,14 @@ impl Session {
     /// Sends a statement and waits for its answer.
     pub(crate) async fn send(&self, statement: Statement, delivery: Delivery) -> Result<Answer, Failure> {
         let (answer, answered) = oneshot::channel();
-        let is_renewal = RENEWING.try_with(|()| ()).is_ok();
-        let queue = if is_renewal { &self.renewals } else { &self.requests };
-        if queue.send(Request { statement, delivery, is_renewal, answer: Some(answer) }).await.is_err() {
+        let lane = LANE.try_get().unwrap_or(Lane::Other);
+        let queue = match lane {
+            Lane::Urgent => &self.urgent,
+            Lane::Release => &self.releases,
+            Lane::Other => &self.requests,
+        };
+        let is_urgent = lane == Lane::Urgent;
+        if queue.send(Request { statement, delivery, is_urgent, answer: Some(answer) }).await.is_err() {
             return Err(failure::broken_before());
         }
         answered.await.unwrap_or_else(|_| Err(failure::broken()))
@@ -186,6 +212,9 @@ impl primary::Session for Session {
 struct Queue {
     first: mpsc::Receiver<Request>,
     others: mpsc::Receiver<Request>,
+    last: mpsc::Receiver<Request>,
+    /// The statements that go next, unless an urgent one comes: those that were in `others`, and then some releases.
+    round: VecDeque<Request>,
     idle: Arc<Idle>,
     /// Set anew only when it fires, so that a statement costs no timer.
     idle_check: BoxFuture<'static, ()>,
@@ -201,6 +230,8 @@ impl Queue {
             tokio::select! {
                 biased;
                 Some(request) = self.first.recv() => return Some(request),
+                () = std::future::ready(()), if !self.round.is_empty() => return self.round.pop_front(),
+                Some(release) = self.last.recv() => return self.begin_round(release),
                 request = self.others.recv() => return request,
                 () = &mut self.idle_check => {}
             }
@@ -208,10 +239,20 @@ impl Queue {
         }
     }
 
+    /// Returns the first statement of a round that has this release.
+    fn begin_round(&mut self, release: Request) -> Option<Request> {
+        let more = std::iter::from_fn(|| self.last.try_recv().ok());
+        self.round.extend(std::iter::once(release).chain(more).take(RELEASES_IN_A_ROW));
+        let releases = self.round.len();
+        self.round.extend(std::iter::from_fn(|| self.others.try_recv().ok()).take(QUEUE));
+        self.round.rotate_left(releases);
+        self.round.pop_front()
+    }
+
     /// The time limit for a ping before a statement, if the client must send one. A renewal does not risk its
     /// connection on a server that may be just slow, and full.
     fn ping_before(&self, request: &Request, now: Moment) -> Option<Duration> {
-        if self.idle.doubts(self.used, now) && !request.is_renewal {
+        if self.idle.doubts(self.used, now) && !request.is_urgent {
             return Some(self.ping_within);
         }
         (request.delivery == Delivery::Once && now.since(self.used) > PAUSE).then_some(Duration::MAX)
@@ -220,17 +261,22 @@ impl Queue {
     fn close(&mut self) {
         self.first.close();
         self.others.close();
+        self.last.close();
     }
 
     /// Refuses the statements that are left. Dropping the queue would miss one that a caller adds at that moment.
     async fn drain(mut self) {
         self.close();
+        let refuse = |Request { answer, .. }| {
+            let _ = answer.map(|caller| caller.send(Err(failure::broken_before()))); // the caller may have gone
+        };
         let drain = async |queue: &mut mpsc::Receiver<Request>| {
-            while let Some(Request { answer, .. }) = queue.recv().await {
-                let _ = answer.map(|caller| caller.send(Err(failure::broken_before()))); // the caller may have gone
+            while let Some(request) = queue.recv().await {
+                refuse(request);
             }
         };
-        tokio::join!(drain(&mut self.first), drain(&mut self.others));
+        self.round.drain(..).for_each(refuse);
+        tokio::join!(drain(&mut self.first), drain(&mut self.others), drain(&mut self.last));
     }
 }
 

@@ -45,6 +45,8 @@ pub(crate) const HOLDER_COLUMNS: &str = "version, served, fence, owner, ttl, sin
 pub(crate) const OTHERS_COLUMN: usize = 9;
 /// Where the queue begins in the column `others`; zero if there is none. A label cannot have these bytes.
 pub(crate) const QUEUE_START: &str = "LOCATE('\"waiters\":', others)";
+/// The bytes with which the queue begins.
+pub(crate) const QUEUE_KEY: &str = "\"waiters\":";
 /// The column `others` as the functions for JSON need it.
 pub(crate) const OTHERS: &str = "CONVERT(others USING utf8mb4)";
 
@@ -71,15 +73,15 @@ impl Version {
 /// The column `others`. It has the format version of the whole row; a row without it has format 1.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
-struct Others {
+pub(crate) struct Others {
     v: Format,
     #[serde(skip_serializing_if = "Option::is_none")]
-    limit: Option<u32>,
+    pub(crate) limit: Option<u32>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    holders: Vec<StoredHolder>,
+    pub(crate) holders: Vec<StoredHolder>,
     /// The last field, so that a change of the front can leave the rest of the column as it is.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    waiters: Vec<StoredWaiter>,
+    pub(crate) waiters: Vec<StoredWaiter>,
 }
 
 impl Others {

@@ -5,7 +5,7 @@ use std::{fmt, sync::Arc};
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource, FreedOnDeath},
     cells::{Cell, Cells, Change, Changed, Version},
-    claim::{Claim, Claimed, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
+    claim::{Claim, Claimed, Contention, Forced, Grant, Holder, Holding, LockState, Patience, Release, Renewal},
     cleanup::Cleanup,
     clock::Clock,
     diagnosis::Finding,
@@ -29,7 +29,8 @@ use crate::{
     diagnosis,
     excerpt::Excerpts,
     failure::{self, STORE},
-    holder, listener, listing, pruning, release, renewal, session,
+    holder, listener, listing, pruning, release, renewal,
+    session::Lane,
 };
 
 /// Keeps locks in a MySQL or MariaDB table. Dropping it stops its background work, so its locks expire after their TTL,
@@ -102,12 +103,16 @@ impl Store for MysqlStore {
         Box::pin(claiming::turn(&self.client, claim))
     }
 
+    fn peek<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Contention>, Error>> {
+        Box::pin(Lane::Urgent.carry(claiming::peek(&self.client, claim)))
+    }
+
     fn renew<'a>(&'a self, claims: &'a [Arc<Claim>]) -> BoxFuture<'a, Vec<Result<Renewal, Error>>> {
-        Box::pin(session::first(renewal::renew(&self.client, claims)))
+        Box::pin(Lane::Urgent.carry(renewal::renew(&self.client, claims)))
     }
 
     fn release<'a>(&'a self, holding: &'a Holding) -> BoxFuture<'a, Result<Release, Error>> {
-        Box::pin(release::release(&self.client, holding))
+        Box::pin(Lane::Release.carry(release::release(&self.client, holding)))
     }
 
     fn detach<'a>(&'a self, claim: &'a Claim) -> BoxFuture<'a, Result<Option<Renewal>, Error>> {

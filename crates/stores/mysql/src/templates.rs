@@ -25,6 +25,8 @@ pub(crate) const ROW: &str = "namespace = :namespace AND name = :name";
 const TICKS: Window<&str> = Window { start: ":start" };
 /// A queue of fewer bytes has room for another waiter, since each needs more than 50.
 const SHORT_QUEUE: usize = 50 * MAX_CLAIMS;
+/// The first waiter ends within so many bytes of the column `others`, unless its labels are unusually long.
+const FRONT_BYTES: usize = 4096;
 
 /// Takes a lock for which nobody waits and which nobody holds any more, or that nobody has locked before. The receipt
 /// carries the tick of the [fence](fencepost_core::fence::clock).
@@ -162,33 +164,74 @@ pub(crate) fn release(namespace: &Namespace, holding: &Holding) -> Template {
 /// Releases a lock and offers it to the first waiter, if that one wants it alone and its client is alive.
 pub(crate) fn hand_over(namespace: &Namespace, holding: &Holding) -> Template {
     static TEXT: LazyLock<String> = LazyLock::new(|| {
-        let first = format!("JSON_EXTRACT({OTHERS}, '$.waiters[0]')");
-        let queued = |field: &str| format!("JSON_UNQUOTE(JSON_EXTRACT({OTHERS}, '$.waiters[0].{field}'))");
-        // Each function parses its whole document. So `claimant` holds a copy of the first waiter for a moment.
-        let copied = |field: &str| format!("JSON_EXTRACT(CONVERT(claimant USING utf8mb4), '$.{field}')");
-        let now_ms = format!("{NOW} DIV 1000");
-
-        format!(
-            "UPDATE fencepost_locks SET version = {}, served = served + 1 + {RELEASE_SIGNAL}, claimant = {first}, \
-             owner = UNHEX(JSON_UNQUOTE({})), ttl = JSON_UNQUOTE({}), claimant = {}, \
-             fence = (GREATEST((fence >> {TAG_BITS}) + 1, {NOW} DIV {TICK_US}) << {TAG_BITS}) \
-             | (CAST(CONV(RIGHT(HEX(owner), 16), 16, 10) AS UNSIGNED) % {TAGS}), \
-             since = {now_ms}, expires_at = since + LEAST(ttl, {}), \
-             others = IF(JSON_CONTAINS_PATH({OTHERS}, 'one', '$.waiters[1]'), \
-             JSON_REMOVE({OTHERS}, '$.waiters[0]'), NULL) \
-             WHERE {ROW} AND owner = :owner AND expires_at > {now_ms} AND {} = 'exclusive' AND {} > {now_ms} AND {}",
-            receipt::applied("version + 1"),
-            copied("owner"),
-            copied("ttl"),
-            copied("claimant"),
-            CONFIRM_WITHIN.as_millis(),
-            queued("mode"),
-            queued("lasts"),
-            has_known_format(),
-        )
+        hand_over_to(&FirstWaiter {
+            json: format!("JSON_EXTRACT({OTHERS}, '$.waiters[0]')"),
+            field: &|field| format!("JSON_EXTRACT({OTHERS}, '$.waiters[0].{field}')"),
+            others_without: format!(
+                "IF(JSON_CONTAINS_PATH({OTHERS}, 'one', '$.waiters[1]'), JSON_REMOVE({OTHERS}, '$.waiters[0]'), NULL)"
+            ),
+            has_known_format: has_known_format(),
+        })
     });
-
     for_owner(&TEXT, namespace, holding).signal(Signal::Release(SignalLock::of(holding)))
+}
+
+/// As [`hand_over`], whose functions for JSON parse the whole queue six times. This one cuts the first waiter out by
+/// its bytes, and changes nothing unless it finds a second one nearby.
+///
+/// A waiter begins with the field `owner`, or with `ttl` once MySQL has sorted the fields. No label has those bytes,
+/// since JSON escapes its quotes.
+pub(crate) fn hand_over_in_long_queue(namespace: &Namespace, holding: &Holding) -> Template {
+    static TEXT: LazyLock<String> = LazyLock::new(|| {
+        let front = format!("LEFT(others, {FRONT_BYTES})");
+        let start = format!("LOCATE('{{', {front}, LOCATE('\"waiters\":', {front}))");
+        let next_with = |field| format!("NULLIF(LOCATE('{{\"{field}\":', {front}, {start} + 1), 0)");
+        let next = format!("COALESCE({}, {})", next_with("owner"), next_with("ttl"));
+        let with_comma = format!("CONVERT(SUBSTRING({front}, {start}, {next} - {start}) USING utf8mb4)");
+        let json = format!("TRIM(TRAILING ',' FROM TRIM({with_comma}))");
+        hand_over_to(&FirstWaiter {
+            field: &|field| format!("IF(JSON_VALID({json}), JSON_EXTRACT({json}, '$.{field}'), NULL)"),
+            json: json.clone(),
+            others_without: format!("CONCAT(LEFT(others, {start} - 1), SUBSTRING(others, {next}))"),
+            // The server's functions for JSON put a space before the version.
+            has_known_format: format!("LEFT(REPLACE(LEFT(others, 8), ' ', ''), 7) = '{{\"v\":{},'", Format::VERSION),
+        })
+    });
+    for_owner(&TEXT, namespace, holding).signal(Signal::Release(SignalLock::of(holding)))
+}
+
+/// The expressions by which a hand-over gets at the first waiter in the column `others`.
+struct FirstWaiter<'a> {
+    json: String,
+    field: &'a dyn Fn(&str) -> String,
+    /// The column without that waiter.
+    others_without: String,
+    has_known_format: String,
+}
+
+fn hand_over_to(first: &FirstWaiter<'_>) -> String {
+    let FirstWaiter { json, field, others_without, has_known_format } = first;
+    let queued = |name| format!("JSON_UNQUOTE({})", field(name));
+    // Each function parses its whole document. So `claimant` holds a copy of the first waiter for a moment.
+    let copied = |field: &str| format!("JSON_EXTRACT(CONVERT(claimant USING utf8mb4), '$.{field}')");
+    let now_ms = format!("{NOW} DIV 1000");
+
+    format!(
+        "UPDATE fencepost_locks SET version = {}, served = served + 1 + {RELEASE_SIGNAL}, claimant = {json}, \
+         owner = UNHEX(JSON_UNQUOTE({})), ttl = JSON_UNQUOTE({}), claimant = {}, \
+         fence = (GREATEST((fence >> {TAG_BITS}) + 1, {NOW} DIV {TICK_US}) << {TAG_BITS}) \
+         | (CAST(CONV(RIGHT(HEX(owner), 16), 16, 10) AS UNSIGNED) % {TAGS}), \
+         since = {now_ms}, expires_at = since + LEAST(ttl, {}), others = {others_without} \
+         WHERE {ROW} AND owner = :owner AND expires_at > {now_ms} AND {} = 'exclusive' AND {} > {now_ms} \
+         AND {has_known_format}",
+        receipt::applied("version + 1"),
+        copied("owner"),
+        copied("ttl"),
+        copied("claimant"),
+        CONFIRM_WITHIN.as_millis(),
+        queued("mode"),
+        queued("lasts"),
+    )
 }
 
 /// Only acquires or releases a signal lock. With `DO`, MariaDB would skip the call.

@@ -93,6 +93,11 @@ impl Waiters {
         self.with(name, |_| ()).is_some()
     }
 
+    /// How many waiters this client has in the lock's queue.
+    pub(crate) fn count(&self, name: &LockName) -> usize {
+        self.with(name, |lock| lock.own.places.len()).unwrap_or(0)
+    }
+
     pub(crate) fn note_hand_over(&self, name: &LockName) {
         self.lately.lock().handed_over = Some(name.clone());
     }

@@ -40,6 +40,12 @@ struct Line {
 pub struct Lines(PerLock<Line>);
 
 impl Lines {
+    /// Whether a task is in this line.
+    #[doc(hidden)] // for the MySQL store
+    pub fn is_used(&self, name: &LockName) -> bool {
+        self.0.find(name).is_some()
+    }
+
     /// Makes a change after those that came before. After a failure, the others go at once: one after the other, each
     /// would wait out the time limit of a silent server (C2).
     ///

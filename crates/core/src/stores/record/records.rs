@@ -220,7 +220,7 @@ pub(crate) fn pauses(records: &impl Records) -> impl Iterator<Item = Duration> {
 
 pub(crate) fn too_many_conflicts() -> Error {
     let message = "too many clients changed the lock at the same time";
-    Error::new(ErrorKind::Unavailable, Operation::Claim, message).not_applied()
+    Error::new(ErrorKind::Unavailable, Operation::Claim, message).not_applied().crowded()
 }
 
 /// Reads a record before a change.

@@ -3,7 +3,7 @@
 use std::{assert_matches, sync::Arc};
 
 use fencepost_core::{
-    claim::{Mode, Renewal},
+    claim::{Mode, Release, Renewal},
     error::Applied,
     store::Store,
 };
@@ -138,4 +138,29 @@ async fn c2_the_wait_behind_other_statements_is_no_timeout() {
     network.set(Condition::SlowReplies(ms(20)));
     let claims: Vec<_> = (0..100).map(|number| claim(&number.to_string(), TTL)).collect();
     join_all(claims.iter().map(|claim| granted(&store, claim))).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs MariaDB"]
+async fn r1_a_claim_passes_the_releases_of_many_other_locks() {
+    let server = MysqlServer::start();
+    let (store, network) = far_client(&server, "").await;
+    for mode in [ALONE, Mode::Shared] {
+        let held: Vec<_> = (0..200).map(|number| claim_as(&format!("{mode:?}/{number}"), TTL, mode)).collect();
+        join_all(held.iter().map(|claim| granted(&store, claim))).await;
+        network.set(Condition::SlowReplies(ms(20)));
+
+        let releases = held.iter().map(async |claim| assert_eq!(release(&store, claim).await, Release::Released));
+        let take_free_lock = async {
+            network.next_reply().await;
+            let before = network.arrived();
+            take(&store, &format!("free/{mode:?}"), TTL).await;
+            network.set(Condition::Fair);
+            network.arrived() - before
+        };
+        let before = network.arrived();
+        let (_, sent_ahead) = tokio::join!(join_all(releases), take_free_lock);
+        let sent = network.arrived() - before;
+        assert!(sent_ahead < sent / 5, "{mode:?}: the claim waited for {sent_ahead} of {sent} bytes");
+    }
 }

@@ -122,3 +122,30 @@ async fn a_later_format_fails_only_its_own_read(server: &MysqlServer, store: &Ar
     server.sql(r#"UPDATE fencepost_locks SET others = REPLACE(others, '"v":1', '"v":2') WHERE name = 'later'"#);
     assert_eq!(store.holder(held.name(), held.owner()).await.unwrap_err().kind(), ErrorKind::Unsupported);
 }
+
+/// Allocations stand for CPU time, which a busy machine would blur. A client needs several for each holder that it
+/// parses.
+#[test]
+#[ignore = "needs MariaDB"]
+fn a_holder_costs_its_client_no_more_among_many() {
+    let server = MysqlServer::start();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let store = runtime.block_on(client(&server));
+    for mode in [Mode::Permits { count: 1, of: 1000 }, Mode::Shared] {
+        let cost_of_each = |holders: u64| {
+            let claims: Vec<_> =
+                (0..holders).map(|_| claim_as(&format!("{mode:?}/{holders}"), TTL * 10, mode)).collect();
+            let one_by_one = async {
+                for claim in &claims {
+                    granted(&store, claim).await;
+                }
+                for claim in &claims {
+                    assert_eq!(release(&store, claim).await, Release::Released);
+                }
+            };
+            allocation_counter::measure(|| runtime.block_on(one_by_one)).count_total / holders
+        };
+        let (among_few, among_many) = (cost_of_each(30), cost_of_each(300));
+        assert!(among_many < 2 * among_few, "{mode:?}: {among_few} allocations among few, {among_many} among many");
+    }
+}

@@ -438,3 +438,34 @@ async fn set_waiters(admin: &mut Conn, waiters: &[Value]) {
     let others = format!(r#"{{"v":1,"waiters":{}}}"#, serde_json::to_string(&waiters).unwrap());
     admin.exec_drop("UPDATE fencepost_locks SET version = version + 1, others = ?", (others,)).await.unwrap();
 }
+
+on_both_servers!(w3_a_long_queue_passes_the_lock_on_in_order_without_being_parsed);
+
+async fn w3_a_long_queue_passes_the_lock_on_in_order_without_being_parsed(start: Start) {
+    const WAITERS: usize = 48;
+    let server = start(&[]);
+    server.sql("SET GLOBAL log_output = 'TABLE', general_log = ON");
+    let store = client(&server).await;
+    let mut holder = take(&store, "x", TTL).await;
+    let label_bytes = |place| if place == 7 { 5000 } else { place * 10 };
+    let waiters: Vec<_> = (0..WAITERS).map(|place| labelled("x", Mode::Exclusive, label_bytes(place))).collect();
+    for waiter in &waiters {
+        queued(&store, waiter).await;
+    }
+
+    let mut last_fence = None;
+    for (place, waiter) in waiters.into_iter().enumerate() {
+        assert_eq!(release(&store, &holder).await, Release::Released);
+        let fence = within(SOON, "the next one's turn", store.turn(&waiter)).await.unwrap().fence;
+        assert!(fence > std::mem::replace(&mut last_fence, fence));
+        let state = store.inspect(Some(waiter.name())).await.unwrap().remove(0);
+        assert_eq!((&state.holders[0].claimant, state.waiters.len()), (&*waiter.claimant, WAITERS - place - 1));
+        holder = Arc::new(waiter);
+    }
+    let parsed = server.sql(
+        "SELECT COUNT(*) FROM mysql.general_log WHERE command_type <> 'Prepare' \
+         AND argument LIKE 'UPDATE%' AND argument LIKE '%JSON_REMOVE%'",
+    );
+    // The waiter with long labels gets the usual statement, and so do the last 15, whose queue is short.
+    assert_eq!(parsed, ["16"]);
+}

@@ -51,6 +51,38 @@ pub async fn r1_an_impatient_crowd_at_one_lock_harms_no_other(site: &dyn Site) -
     Ok(())
 }
 
+/// The clients' writes to the lock get in each other's way, but the server is healthy.
+pub async fn c2_the_crowds_of_many_clients_hear_that_the_lock_is_busy(site: &dyn Site) -> Verdict {
+    const CLIENTS: u32 = 4;
+    let second = Duration::from_secs(1);
+    let crowd = Crowd {
+        lock: "crowded",
+        callers: CALLERS,
+        mode: Mode::Exclusive,
+        wait: second,
+        arrives_within: second,
+        calls: 6,
+    };
+    let holder = locks(site).await;
+    let held = take(&holder, crowd.lock, LONG * 2).await;
+    let mut clients = Vec::new();
+    for _ in 0..CLIENTS {
+        clients.push(locks_at(site, &site.disturbed_url().unwrap_or_else(|_| site.url())).await);
+    }
+    site.network().iter().for_each(|network| network.set(Condition::SlowReplies(ROUND_TRIP)));
+
+    let is_prompt = site.is_prompt_in_a_crowd();
+    let callers = clients.iter().flat_map(|client| (0..crowd.callers).map(move |number| (client.clone(), number)));
+    let calls: JoinSet<_> = callers.map(|(client, number)| crowd.call(client, number, is_prompt)).collect();
+    calls.join_all().await;
+    held.check().expect("the holder has its lease");
+    if is_prompt {
+        eventually(LONG / 4, "the crowds have left the queue", async || waiters(holder.store(), crowd.lock).await == 0)
+            .await;
+    }
+    Ok(())
+}
+
 #[derive(Clone, Copy, Debug)]
 struct Crowd {
     /// The lock that the crowd asks for. Each crowd has its own, because a new client may estimate the server's clock

@@ -127,6 +127,7 @@ rules! { $
     crowded_clients {
         r1_a_crowd_at_one_lock_harms_no_other: Store, Slow, Alone;
         r1_an_impatient_crowd_at_one_lock_harms_no_other: Load, Disturbs, Alone;
+        c2_the_crowds_of_many_clients_hear_that_the_lock_is_busy: Load, Disturbs, Alone;
     }
     crowded_holders {
         r1_waiters_cost_no_holder_its_lease: Store, Slow, SlowFlushes, Busy;
@@ -168,11 +169,11 @@ rules! { $
         f1_fences_rise_over_a_restart_of_the_server: Store, Stops;
         f4_an_unreadable_fence_is_not_started_again: Store, Disturbs;
     }
-    listing {
     large_reads {
         r1_a_crowd_at_one_large_cell_holds_up_no_renewal: Store, Slow, Disturbs, Alone;
         r1_reads_of_many_large_cells_hold_up_no_renewal: Load, Disturbs, Alone;
     }
+    listing {
         pages_have_each_lock_once_in_the_order_of_names: Store;
         o2_an_owner_token_finds_only_its_own_grant: Store;
     }

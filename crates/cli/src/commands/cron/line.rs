@@ -203,7 +203,8 @@ impl Run<'_> {
         // The guardian needs its deadlines also while a slow store takes the record.
         let (ending, (outcome, ended)) =
             tokio::join!(record, self.await_background(supervisor, running, exited_unix_ms));
-        if code == 0 && (outcome.has_unfinished_work || outcome.failed_work.is_some()) {
+        let has_killed_work = outcome.end == End::Broken && programs(supervisor).have_work();
+        if code == 0 && (has_killed_work || outcome.has_unfinished_work || outcome.failed_work.is_some()) {
             let ended = ended.filter(|_| outcome.failed_work.is_none());
             let ended = ended.or(outcome.ending.message.clone()).unwrap_or_default();
             note.failing(jobs::Outcome::Failed, outcome.ending.exit_code).replace(Some(&ended)).await;

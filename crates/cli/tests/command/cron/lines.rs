@@ -77,6 +77,21 @@ fn a_host_that_learns_late_of_failed_background_work_does_not_repeat_it_either()
     assert_eq!(host.stop().matches("a: runs").count(), 1);
 }
 
+#[test]
+#[cfg(not(fencepost_portable))]
+fn background_work_that_dies_with_its_guardian_fails_the_run() {
+    let world = World::new();
+    write(&world, &begun(&world, "a", &format!("echo $PPID; ({AT_THE_GATE}) &")));
+    let mut host = Host::start(&world, &["--attempts=3", "--no-prefix"]);
+    let guardian = host.process.line_pid();
+    host.await_log("a: succeeded");
+    rustix::process::kill_process(guardian, Signal::KILL).unwrap();
+    host.await_log("somebody killed the guardian process");
+    assert_run(&runs(&world, "a")[0], "failed", "somebody killed the guardian process");
+    world.finish(&["jobs", "--check"]).with_code(79);
+    assert_is_settled(&world);
+}
+
 /// Checks that not even a host with attempts left runs the latest tick of the job `a`.
 #[cfg(not(fencepost_portable))]
 fn assert_is_settled(world: &World) {

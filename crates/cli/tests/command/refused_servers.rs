@@ -164,6 +164,8 @@ fn a_mariadb_is_refused_while_it_receives_changes_that_it_no_longer_applies() {
     assert_refused(&world, "replica", "`read_only = ON`");
     blind.finish(RUN).with_code(0);
     assert!(cannot_see());
+    let report = blind.finish(&["doctor"]).stdout;
+    assert!(report.contains("not tried, because a write to a replica"), "{report}");
 
     replica.sql("STOP SLAVE; RESET SLAVE ALL; DELETE FROM conflict; GRANT SLAVE MONITOR ON *.* TO app");
     blind.finish(RUN).with_code(0);

@@ -202,6 +202,6 @@ pub(super) fn forbids_all_locks(finding: &Finding) -> bool {
 
 /// Whether the server may be a replica or a former primary that takes writes.
 fn may_not_be_primary(finding: &Finding) -> bool {
-    matches!(finding.check, "replicas" | "primaries")
+    matches!(finding.check, "replica" | "replicas" | "primaries")
         && (finding.severity == Severity::Efficiency || finding.hides_class())
 }

@@ -81,6 +81,7 @@ fn all_spellings_of_a_redis_are_the_same_locks() {
         "redis://:pw@HOST?db=2&socket_timeout=5&health_check_interval=30&decode_responses=True",
         "rediscache://HOST/2?client_class=django_redis.client.DefaultClient&password=pw",
         "redis://:pw@HOST/2?conn_max_lifetime_jitter=1m&max_concurrent_dials=4&pipeline_pool_size=2&client_cache=0",
+        "redis://:pw@HOST/2?read_buffer_size=32768&write_buffer_size=32768&dialer_retries=3&dialer_retry_timeout=1s",
         "tcp://HOST?database=2&password=pw",
         "redis://pw@HOST/2?timeout=5&lazy=1",
         "redis:?host[HOST]&dbindex=2&auth=pw",

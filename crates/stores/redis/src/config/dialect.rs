@@ -42,6 +42,7 @@ pub(super) const OPTIONS: &Dialect = &[
     ("min_retry_backoff max_retry_backoff pool_fifo idle_check_frequency max_redirects", Ignored),
     ("dial_timeout write_timeout pool_size pool_timeout min_idle_conns max_retries", Ignored),
     ("conn_max_lifetime_jitter conn_max_lifetime_reap_interval max_concurrent_dials dialer_retries", Ignored),
+    ("dialer_retry_timeout read_buffer_size write_buffer_size", Ignored),
     ("pipeline_pool_size pipeline_min_idle_conns pipeline_read_buffer_size pipeline_write_buffer_size", Ignored),
     ("context_timeout_enabled failing_timeout_seconds client_cache unstable_resp3", Ignored),
     ("disable_identity disableIdentity identity_suffix identitySuffix", Ignored),

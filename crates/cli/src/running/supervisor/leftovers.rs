@@ -112,7 +112,8 @@ impl Outcome {
             return Self { ending: self.ending.adding(failure), ..self };
         }
 
-        let ending = Ending::coded("ended", code).saying(&failure).adding_any(self.ending.message).despite_quiet();
+        let message = format!("{failure}; if that is harmless, end that work with `|| true`");
+        let ending = Ending::coded("ended", code).saying(message).adding_any(self.ending.message).despite_quiet();
         Self { ending, end: End::Code(code), failed_work: Some(failure), ..self }
     }
 

@@ -180,6 +180,9 @@ pub(super) async fn changed<B: Backend>(
     name: &LockName,
     seen: Option<Version>,
 ) -> Result<(), Error> {
+    let enter = || client.watched_reads.enter(Operation::Update, Some(name));
+    // A watch can begin by sending the whole value, so it opens within the turn of the first read (R1).
+    let mut first_turn = Some(enter().await);
     let mut events = subscribe(client, Topic::Key(Key::cell(name)));
     let mut pause = FALLBACK;
     loop {
@@ -191,7 +194,10 @@ pub(super) async fn changed<B: Backend>(
         }
 
         let paced = async {
-            let turn = client.watched_reads.enter(Operation::Update, Some(name)).await?;
+            let turn = match first_turn.take() {
+                Some(turn) => turn?,
+                None => enter().await?,
+            };
             turn.run(read(client, name), |cell| cell.as_ref().map_or(0, |cell| cell.value.len())).await
         };
         let cell = match paced.await {

@@ -8,7 +8,7 @@ use fencepost_servers::Condition;
 use tokio::task::JoinSet;
 
 use crate::{
-    site::{Site, Verdict},
+    site::{DoesNotApply, Site, Verdict},
     steps::{
         EfficientLease, LONG, SHORT, SOON, acquired, eventually, has, locks, locks_at, ms, now, sleep, take, waiters,
         within,
@@ -51,9 +51,12 @@ pub async fn r1_an_impatient_crowd_at_one_lock_harms_no_other(site: &dyn Site) -
     Ok(())
 }
 
-/// The clients' writes to the lock get in each other's way, but the server is healthy.
+/// On MySQL, the clients' batches for the lock's one row get in each other's way, but the server is healthy.
 pub async fn c2_the_crowds_of_many_clients_hear_that_the_lock_is_busy(site: &dyn Site) -> Verdict {
     const CLIENTS: u32 = 4;
+    if site.capabilities().store != "MySQL" {
+        return Err(DoesNotApply("the store does not rewrite one row for each batch of claims"));
+    }
     let second = Duration::from_secs(1);
     let crowd = Crowd {
         lock: "crowded",
@@ -76,10 +79,8 @@ pub async fn c2_the_crowds_of_many_clients_hear_that_the_lock_is_busy(site: &dyn
     let calls: JoinSet<_> = callers.map(|(client, number)| crowd.call(client, number, is_prompt)).collect();
     calls.join_all().await;
     held.check().expect("the holder has its lease");
-    if is_prompt {
-        eventually(LONG / 4, "the crowds have left the queue", async || waiters(holder.store(), crowd.lock).await == 0)
-            .await;
-    }
+    eventually(LONG / 4, "the crowds have left the queue", async || waiters(holder.store(), crowd.lock).await == 0)
+        .await;
     Ok(())
 }
 

@@ -10,7 +10,9 @@ import java.io.File;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.concurrent.CyclicBarrier;
 import java.util.concurrent.Future;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 
 /** The connection to a private service. */
@@ -54,6 +56,20 @@ final class ConnectionChecks {
         for (Future<?> caller : callers) {
             caller.get();
         }
+    }
+
+    /** Each round ends in silence, so no later request or reply rescues a caller that is stuck. */
+    @Test
+    void collectedRequests() throws Exception {
+        CyclicBarrier nextRound = new CyclicBarrier(8);
+        Shop.together(8, caller -> {
+            for (int round = 0; round < 500; round++) {
+                nextRound.await(9, TimeUnit.SECONDS); // a stuck request takes 10 s
+                for (int request = 0; request <= caller % 2; request++) {
+                    assertEquals(List.of(), locks.holders("a"));
+                }
+            }
+        });
     }
 
     /** The test's program reads so slowly that these requests take several TTLs, and it answers none of them. */

@@ -30,6 +30,9 @@ describe("Java's connection to a private service", { concurrency: 3, timeout: 18
   it("java: many threads get their own replies, also to requests that fill the socket (ConnectionChecks.crowd)", (test) =>
     check(test, "ConnectionChecks.crowd"));
 
+  it("java: no request stays unsent, and no reply unnoticed (ConnectionChecks.collectedRequests)", (test) =>
+    check(test, "ConnectionChecks.collectedRequests"));
+
   it("java: r1: a renewal overtakes the large requests that wait for the socket (ConnectionChecks.backlog)", (test) => {
     const grant = { owner: "a", remaining_ms: 9000, ends_with_service: false };
     let unread = "";

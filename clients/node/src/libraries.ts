@@ -87,6 +87,17 @@ export function lockTargetOf(tx: unknown, call: string): LockTarget | Promise<Lo
     const target = library.lockTargetOf(tx);
     if (target) return target;
   }
-  if (typeof tx === "function") return { send: tx as SendStatement, isOpen: false };
+  if (typeof tx === "function") return functionTarget(tx as SendStatement);
   throw failure("invalid", `${call} needs a transaction of ${NAMES}, on PostgreSQL; ${OTHERS}`);
+}
+
+function functionTarget(send: SendStatement): LockTarget {
+  const lend: LockTarget["lend"] = (admit, use) => {
+    const apply = async (_: unknown, self: unknown, args: unknown[]) => {
+      admit(String(args[0]));
+      return await Reflect.apply(send, self, args);
+    };
+    return use(new Proxy(send, { apply }));
+  };
+  return { send, isOpen: false, lend };
 }

@@ -1,4 +1,4 @@
-// Lends a fenced transaction to the work, and sees each of its statements before it is sent.
+// Lends a transaction to the work, and sees each of its statements before it is sent.
 
 import type { Admit } from "./adapter.js";
 import { type FencepostError, failure } from "./errors.js";
@@ -12,14 +12,21 @@ const CLEAN_UPS = new WeakMap<Admit, (() => void)[]>();
 
 /**
  * The time in which the work may send statements. It ends when the work returns, since a statement that it has not
- * awaited could turn our COMMIT into a rollback, or run with the fence of the connection's next user.
+ * awaited could turn our COMMIT into a rollback, run with the fence of the connection's next user, or outlast the
+ * rollback to the savepoint of `transactionOnce`.
  *
  * It also ends if the work tries to end the transaction, as a helper with its own BEGIN and COMMIT does. The statements
  * after that would otherwise be committed, although the call fails.
  */
 export class Loan {
+  readonly #committer: string;
   #isOpen = false;
   #refusal: FencepostError | undefined;
+
+  /** The messages tell the user to leave the commit to `committer`. */
+  constructor(committer = "fenced") {
+    this.#committer = committer;
+  }
 
   async run<T>(work: () => T | PromiseLike<T>): Promise<T> {
     this.#isOpen = true;
@@ -43,7 +50,7 @@ export class Loan {
     const keyword = ENDS_TRANSACTION.exec(String(text).replace(LEADING_COMMENTS, ""))?.[1];
     if (!keyword) return;
 
-    const advice = "leave the commit to fenced, and throw or use a savepoint to undo statements";
+    const advice = `leave the commit to ${this.#committer}, and throw or use a savepoint to undo statements`;
     this.#refusal = failure("aborted", `the work has sent ${keyword}, so nothing was committed; ${advice}`);
     // A rollback does no harm, and the helper that sends it is about to rethrow an error that says more than ours.
     if (!ONLY_ROLLBACK.test(text)) throw this.#refusal;
@@ -58,5 +65,5 @@ export function atEndOfLoan(admit: Admit, cleanUp: () => void): void {
 }
 
 export function workHasEnded(): FencepostError {
-  return failure("invalid", "the fenced work has ended, so this statement was not sent; await it inside the work");
+  return failure("invalid", "the work has ended, so this statement was not sent; await it inside the work");
 }

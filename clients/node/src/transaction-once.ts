@@ -7,6 +7,7 @@ import { BusyError, type FencepostError, failure, messageOf, warn } from "./erro
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
 import { type Jsonified, parseExactly, resultToJson } from "./json.js";
 import { lockTargetOf, type OpenTransaction } from "./libraries.js";
+import { Loan } from "./loan.js";
 import { missingTable, type OnceTableOptions, quotedTable } from "./once-table.js";
 import { settingsOf, toSpan } from "./options.js";
 import { payloadBytes } from "./payload.js";
@@ -51,9 +52,9 @@ export function transactionOnce<Tx extends OpenTransaction, T>(
  * callers. The key and the result commit or roll back with the work's writes, so no crash, pause or lost reply can
  * repeat those. It needs no store, but a table, which {@link createOnceTable} creates.
  *
- * Send the work's statements through its argument, and await them all. If the work fails, they are undone, and your
- * transaction can go on. Payloads, results and each refusal's `httpStatus` are those of {@link Fencepost.once}, but the two
- * calls don't share their keys.
+ * Send the work's statements through its argument, which refuses them once the work has ended. If the work fails, they
+ * are undone, and your transaction can go on. Payloads, results and each refusal's `httpStatus` are those of
+ * {@link Fencepost.once}, but the two calls don't share their keys.
  *
  * @example
  * ```ts
@@ -124,10 +125,15 @@ class OnceCall {
   async run(transaction: unknown, target: LockTarget, enclose: Enclose): Promise<Outcome> {
     const { send, takesScripts, nest = (body) => body(transaction) } = target;
     if (!takesScripts) await send(this.#savepoint).catch(refuseOutside);
-    const attempt = async (tx: unknown) =>
-      this.#attempt(tx, tx === transaction ? target : await lockTargetOf(tx, "transactionOnce"), enclose);
+    let attempted: Promise<Outcome> | undefined;
+    const attempt = async (tx: unknown) => {
+      attempted = this.#attempt(tx, tx === transaction ? target : await lockTargetOf(tx, "transactionOnce"), enclose);
+      return await attempted;
+    };
     const outcome = await nest(attempt).catch(async (error) => {
       await this.#rollBack(target);
+      // If the work has ended the transaction, the library's own rollback fails too, and would hide our error.
+      if (findServerError(error, "25P01", "3B001")) await attempted;
       throw error;
     });
 
@@ -140,8 +146,7 @@ class OnceCall {
     const earlier = await this.#reserve(target);
     if (earlier) return earlier;
 
-    const work = async () => refuseFunction(await finished(await this.#work(tx)));
-    let result = await enclose(work).catch(throwWithoutHttpStatus);
+    let result = await this.#runWork(tx, target, enclose).catch(throwWithoutHttpStatus);
     let json: Buffer | undefined;
     let problem: unknown;
     try {
@@ -156,6 +161,14 @@ class OnceCall {
     const shouldClean = await this.#keep(target, json);
     if (!json) warn(`the work of ${this.#key} is done, but ${NOT_KEPT}: ${messageOf(problem)}`);
     return { result, shouldClean };
+  }
+
+  /** `Promise.all` rejects while its other steps go on, and what they send after our rollback would be committed. */
+  async #runWork(tx: unknown, { lend }: LockTarget, enclose: Enclose): Promise<unknown> {
+    const loan = new Loan("the caller of transactionOnce");
+    const use = (lent: unknown) =>
+      loan.run(() => enclose(async () => refuseFunction(await finished(await this.#work(lent)))));
+    return await (lend ? lend(loan.admit, use) : use(tx));
   }
 
   /** Returns nothing if the work is ours to do. */

@@ -34,6 +34,8 @@ export function refuseFunction<T>(value: T): T {
 export function whatHasNotRun(value: unknown): string | undefined {
   if (typeof value !== "object" || value === null) return undefined;
   if (isGenerator(value)) return "a generator instead of running it; consume it inside the work";
+  if (Object(value)[Symbol.toStringTag] === "Iterator Helper")
+    return "a lazy iterator instead of running it; add .toArray()";
   if (isObservable(value)) return "an Observable in a list instead of running it; return forkJoin(list)";
   if (isQuery(value))
     return "a query instead of running it; await each query, and add .execute() if your library needs that";

@@ -129,7 +129,7 @@ export async function nodeCaller(test: TestContext, name: LibraryName, service: 
       const call = async (on: unknown, { key, payload, wait_ms, table, work, ...given }: OnceCall) => {
         const target = lockable(on);
         const run = async (own: unknown) => {
-          const tx = own === target ? on : own;
+          const tx = target === on ? own : { query: own }; // the manual's adapter gets a function
           for (const step of work) {
             if (step.sql) await send(tx, step.sql);
             else if (step.swallow) await assert.rejects(send(tx, step.swallow));

@@ -1,19 +1,23 @@
 // What `transactionOnce` guarantees with each of Node's libraries, beyond the shared cases.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { PGlite } from "@electric-sql/pglite";
 import { drizzle } from "drizzle-orm/pglite";
 import { createOnceTable, transactionOnce } from "fencepost";
+import type { Knex } from "knex";
 import { defer } from "rxjs";
 import { Sequelize } from "sequelize";
+import type { EntityManager } from "typeorm";
+import type { PrismaClient } from "../drivers/generated/prisma/client.js";
 import { connect, inTransaction, LIBRARY_NAMES, type LibraryName, poolOf, withUserFirst } from "./libraries.js";
 import { ADD_ONE, CUTS, ORDER, openShop, pgBouncerTo, type Shop, wireTo } from "./shop.js";
 
 const DECLINED = new Error("declined");
 const noWork = (): never => assert.fail("the work has run");
-const CHECKS = { duplicates, overlaps, batch, rollbackDuringOverlap, insideFenced, timeouts };
+const CHECKS = { duplicates, overlaps, lateWrites, commits, batch, rollbackDuringOverlap, insideFenced, timeouts };
 
 describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => {
   for (const name of LIBRARY_NAMES) {
@@ -92,15 +96,57 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
     await call("c", {}, () => assert.rejects(call("c", { signal }, noWork), { name: "TimeoutError" }));
   });
 
-  it("node: work that commits by itself is reported, and not repeated", async (test) => {
+  it("node: the work's own tx refuses a commit", async (test) => {
     const { pool } = await openShop(test);
     await createOnceTable(pool);
-    const commit = inTransaction(pool, (tx) => transactionOnce(tx, "a", () => tx.query("COMMIT").then(() => 1)));
-    await assert.rejects(commit, { code: "invalid", message: /transaction has ended/ });
-    await assert.rejects(
-      inTransaction(pool, (tx) => transactionOnce(tx, "a", noWork)),
-      { httpStatus: 410 },
-    );
+    const commit = inTransaction(pool, (tx) => transactionOnce(tx, "a", (own) => own.query("COMMIT")));
+    await assert.rejects(commit, { code: "aborted", message: /leave the commit to the caller/ });
+    assert.equal(await inTransaction(pool, (tx) => transactionOnce(tx, "a", () => 1)), 1);
+  });
+
+  it("node: the models, builders and nested transactions of failed work stop too", async (test) => {
+    const shop = await openShop(test);
+    await createOnceTable(shop.pool);
+    const storage = new AsyncLocalStorage<Map<string, unknown>>();
+    const namespace = {
+      run: (body: () => unknown) => storage.run(new Map(), body),
+      bind: AsyncLocalStorage.bind,
+      get: (key: string) => storage.getStore()?.get(key),
+      set: (key: string, value: unknown) => storage.getStore()?.set(key, value),
+    };
+    const implicit = (await connect(test, "Sequelize", shop.url, { max: 2 })).db as Sequelize;
+    Sequelize.useCLS(namespace);
+    test.after(() => void Reflect.deleteProperty(Sequelize, "_cls"));
+
+    const forms: [LibraryName, (tx: never, pause: () => Promise<void>) => Promise<unknown>][] = [
+      ["Prisma", (tx: PrismaClient, pause) => pause().then(() => tx.$executeRaw`UPDATE orders SET total = total + 1`)],
+      [
+        "Prisma",
+        (tx: PrismaClient, pause) => pause().then(() => tx.order.updateMany({ data: { total: { increment: 1 } } })),
+      ],
+      ["Knex", (tx: Knex, pause) => pause().then(() => tx("orders").increment("total"))],
+      ["Knex", (tx: Knex, pause) => tx.transaction((inner) => pause().then(() => inner.raw(ADD_ONE)))],
+      ["TypeORM", (tx: EntityManager, pause) => tx.transaction((inner) => pause().then(() => inner.query(ADD_ONE)))],
+      ["Sequelize", (_, pause) => pause().then(() => implicit.query(ADD_ONE))],
+    ];
+    await shop.pool.query("ALTER TABLE orders DISABLE TRIGGER USER");
+    for (const [index, [name, write]] of forms.entries()) {
+      const { transaction, lockable } = await connect(test, name, shop.url, { max: 2 });
+      const [paused, rolledBack] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()];
+      const pause = () => Promise.try(paused.resolve).then(() => rolledBack.promise);
+      await transaction(async (tx) => {
+        let late: Promise<unknown> = Promise.resolve();
+        const failing = transactionOnce(lockable(tx), `${index}`, (own) => {
+          late = write(own as never, pause);
+          return Promise.all([late, paused.promise.then(() => fail(0))]);
+        });
+        await assert.rejects(failing, DECLINED);
+        rolledBack.resolve();
+        await assert.rejects(late, /the work has ended/, name);
+        await transactionOnce(lockable(tx), `${index}`, (own) => write(own as never, pause).then(() => {}));
+      });
+      assert.equal(await shop.total(), index + 1, name);
+    }
   });
 
   it("node: the afterCommit hooks of failed work don't run in Sequelize", async (test) => {
@@ -135,7 +181,7 @@ async function setUp(test: TestContext, name: LibraryName, url: string, settings
   const call = (on: unknown, key: string, entry: number, rest?: (tx: unknown) => unknown) => {
     const target = library.lockable(on);
     return transactionOnce(target, key, async (own) => {
-      const tx = own === target ? on : own;
+      const tx = name.endsWith("adapter") ? { query: own } : own;
       await library.send(tx, `INSERT INTO ledger VALUES (${entry})`);
       await rest?.(tx);
       return entry;
@@ -170,6 +216,36 @@ async function overlaps(test: TestContext, name: LibraryName, shop: Shop): Promi
   const found = ends.map((end) => (end.status === "fulfilled" ? end.value : end.reason));
   assert.deepEqual(found, [DECLINED, 2, 2, DECLINED, DECLINED, 11]);
   assert.deepEqual(await entriesOf(shop), [2, 4, 11]);
+}
+
+/** The other steps of `Promise.all` go on after the rollback of their work, and the caller then commits. */
+async function lateWrites(test: TestContext, name: LibraryName, shop: Shop): Promise<void> {
+  const { transaction, send, call } = await setUp(test, name, shop.url);
+  const rolledBack = Promise.withResolvers<void>();
+  let late: Promise<unknown>[] = [];
+  const work = (tx: unknown) => {
+    const steps = [() => send(tx, "INSERT INTO ledger VALUES (2)"), () => call(tx, "inner", 3)];
+    late = steps.map((step) => rolledBack.promise.then<unknown>(step));
+    return Promise.all([...late, fail(0)]);
+  };
+  await transaction(async (tx) => {
+    await assert.rejects(call(tx, "k", 1, work), DECLINED);
+    rolledBack.resolve();
+    await Promise.allSettled(late);
+    await call(tx, "k", 4);
+  });
+  assert.deepEqual(await entriesOf(shop), [4]);
+}
+
+/** The work commits through the caller's own `tx`, where we cannot stop it. */
+async function commits(test: TestContext, name: LibraryName, shop: Shop): Promise<void> {
+  const { transaction, send, call } = await setUp(test, name, shop.url);
+  const committing = transaction((tx) => call(tx, "k", 1, () => send(tx, "COMMIT")));
+  await assert.rejects(committing, { code: "invalid", message: /transaction has ended/ });
+  await assert.rejects(
+    transaction((tx) => call(tx, "k", 2)),
+    { httpStatus: 410 },
+  );
 }
 
 /** A failed statement aborts the transaction for a moment, which must not fail the calls that arrive in the meantime. */

@@ -85,6 +85,9 @@ describe("values in Node", { timeout: 180_000 }, () => {
       await assert.rejects(locks.once("rows", { waitMs: 0 }, work), { code: "invalid", message: /generator/ });
     }
     await assert.rejects(locks.schedule("rows", { cron: "@daily" }, rows), { message: /generator/ });
+    const lazy = () => [1].values().map(String);
+    await assert.rejects(locks.once("rows", { waitMs: 0 }, lazy), { code: "invalid", message: /toArray/ });
+    assert.deepEqual(await locks.once("rows", { waitMs: 0 }, () => lazy().toArray()), ["1"]);
   });
 
   it("values: an unknown option is refused, and no error shows a value", async () => {

@@ -55,7 +55,10 @@ export const drizzle: Library = {
       | LockTarget
       | undefined;
     const nest: LockTarget["nest"] = target?.nest && ((body) => (tx as Drizzle).transaction(body));
-    return { send, isOpen: false, ...target, cacheFix, nest };
+    const lendClient = target?.lend;
+    const lend: LockTarget["lend"] =
+      lendClient && ((admit, use) => lendClient(admit, async (client) => use(await transactionOn(client, session))));
+    return { send, isOpen: false, ...target, cacheFix, nest, lend };
   },
 };
 
@@ -76,7 +79,7 @@ function withDrizzle(session: Session, run: RunTransaction): RunTransaction {
 }
 
 /** Only a session can create a transaction, so we let a copy run an empty one, on a client that sends nothing. */
-async function transactionOn(client: unknown, session: Session, cache: Cache | undefined): Promise<unknown> {
+async function transactionOn(client: unknown, session: Session, cache?: Cache): Promise<unknown> {
   const copy: Session = Object.assign(
     Object.create(session),
     cache && { cache, options: { ...session.options, cache } },

@@ -1,6 +1,13 @@
 // The adapter for Knex on `pg`. It takes a connection from Knex's pool, and lets Knex run a transaction on a view of it.
 
-import { type Adapter, hasMethods, insideTransaction, type Library, outsideTransaction } from "../adapter.js";
+import {
+  type Adapter,
+  type Admit,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  outsideTransaction,
+} from "../adapter.js";
 import { lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
 
 interface Knex {
@@ -16,6 +23,9 @@ interface Knex {
 }
 
 interface Transaction extends Knex {
+  (...args: unknown[]): object;
+  readonly context: object;
+  readonly client: Knex["client"] & Record<"query" | "stream", (...args: unknown[]) => Promise<unknown>>;
   readonly executionPromise: Promise<unknown>;
   isCompleted(): boolean;
   commit(): Promise<unknown>;
@@ -62,9 +72,35 @@ export const knex: Library = {
   lockTargetOf(tx) {
     if (!isKnex(tx)) return undefined;
     if (!hasMethods<Transaction>(tx, "isCompleted")) throw outsideTransaction();
-    return tx.client.acquireConnection().then((client) => pgLockTarget(client, tx.isCompleted));
+    return tx.client.acquireConnection().then((connection) => ({
+      ...pgLockTarget(connection, tx.isCompleted),
+      lend: (admit, use) => use(lend(tx, connection, admit)),
+    }));
   },
 };
+
+/** Builders and nested transactions send their statements through the client that they find in `tx.context`. */
+function lend(tx: Transaction, connection: PgClient, admit: Admit): Transaction {
+  // A transaction accepts only its own connection, and no view of it.
+  const admitting =
+    (method: "query" | "stream") =>
+    async (_: unknown, query: unknown, ...rest: unknown[]) => {
+      admit(Object(query).sql ?? query);
+      return await tx.client[method](connection, query, ...rest);
+    };
+  const view = lendPg(connection, admit);
+  const client = Object.assign(Object.create(tx.client), {
+    acquireConnection: async () => view,
+    query: admitting("query"),
+    stream: admitting("stream"),
+  });
+  const context = Object.assign(Object.create(tx.context), { client });
+  return new Proxy(tx, {
+    apply: (_, __, args) => Object.assign(tx(...args), { client }),
+    get: (_, name, lent) =>
+      name === "context" ? context : Reflect.get(tx, name === "savepoint" ? "transaction" : name, lent),
+  });
+}
 
 function isKnex(db: unknown): db is Knex {
   return hasMethods<Knex>(db, "raw", "transaction") && db.client?.dialect === "postgresql";

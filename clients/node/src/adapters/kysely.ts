@@ -39,7 +39,10 @@ export const kysely: Library = {
     };
   },
 
-  lockTargetOf: (tx) => (isKysely(tx) ? { send: senderOf(tx), isOpen: tx.isTransaction } : undefined),
+  lockTargetOf(tx) {
+    if (!isKysely(tx)) return undefined;
+    return { send: senderOf(tx), isOpen: tx.isTransaction, lend: (admit, use) => use(lend(tx, admit)) };
+  },
 };
 
 function senderOf(db: Kysely): SendStatement {
@@ -68,9 +71,10 @@ function lend(tx: Kysely, admit: Admit): Kysely {
     provideConnection: (use) => executor.provideConnection((connection) => use(new Proxy(connection, admitting))),
   });
   // Kysely has no way to set a transaction's executor, but `withPlugin` builds its copy from what this method returns.
-  // Patching it is safe, because only we hold `tx`.
   executor.withPlugin = () => guarded;
-  return tx.withPlugin({});
+  const lent = tx.withPlugin({});
+  Reflect.deleteProperty(executor, "withPlugin");
+  return lent;
 }
 
 function isKysely(db: unknown): db is Kysely {

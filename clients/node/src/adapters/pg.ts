@@ -81,7 +81,7 @@ export const pg: Library = {
 
   lockTargetOf(tx) {
     if (isPool(tx)) throw outsideTransaction();
-    return isClient(tx) ? pgLockTarget(tx) : undefined;
+    return isClient(tx) ? { ...pgLockTarget(tx), lend: (admit, use) => use(lendPg(tx, admit)) } : undefined;
   },
 };
 
@@ -127,7 +127,10 @@ export function lendPg(client: PgClient, admit: Admit, isLent = () => true): PgC
 }
 
 export function refuseRelease(): never {
-  throw failure("invalid", "fenced still needs this connection, and gives it back by itself; remove the call");
+  throw failure(
+    "invalid",
+    "whoever began the transaction needs this connection, and gives it back by itself; remove the call",
+  );
 }
 
 export function isClient(db: unknown): db is PgClient {

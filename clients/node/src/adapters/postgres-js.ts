@@ -34,7 +34,13 @@ export const postgresJs: Library = {
     if (tx.options) throw outsideTransaction();
     // A failed statement fails the whole transaction, even if its error was caught, unless it had a savepoint's `sql`.
     const nest = tx.savepoint;
-    return { send: (text) => tx.unsafe(text).values(), isOpen: Boolean(nest), timeoutMs: timeoutOf(tx), nest };
+    return {
+      send: (text) => tx.unsafe(text).values(),
+      isOpen: Boolean(nest),
+      timeoutMs: timeoutOf(tx),
+      nest,
+      lend: (admit, use) => use(lend(tx, admit)),
+    };
   },
 };
 

@@ -1,6 +1,6 @@
 // The adapter for Prisma Client, which runs an interactive transaction, and sees the work's calls through an extension.
 
-import { hasMethods, insideTransaction, type Library, outsideTransaction } from "../adapter.js";
+import { type Admit, hasMethods, insideTransaction, type Library, outsideTransaction } from "../adapter.js";
 
 interface Prisma {
   readonly $connect?: unknown;
@@ -51,9 +51,50 @@ export const prisma: Library = {
   lockTargetOf(tx) {
     if (!isPrisma(tx)) return undefined;
     if (tx.$connect) throw outsideTransaction();
-    return { send: async (text) => await tx.$queryRawUnsafe(text), isOpen: true };
+    return {
+      send: async (text) => await tx.$queryRawUnsafe(text),
+      isOpen: true,
+      lend(admit, use) {
+        const running = new Set<Promise<unknown>>();
+        return use(lend(tx, admit, running)).finally(() => Promise.allSettled(running));
+      },
+    };
   },
 };
+
+/**
+ * An open transaction takes no extension, so this is a view of it, of a model or of a lazy query. A query is admitted
+ * when it is awaited, and is in `running` until its last statement has ended.
+ */
+function lend(target: object, admit: Admit, running: Set<Promise<unknown>>): object {
+  const lendIfOurs = (value: unknown) => {
+    const isOurs = isPrisma(value) || hasMethods<{ findMany: unknown }>(value, "findMany") || isQuery(value);
+    return isOurs ? lend(value, admit, running) : value;
+  };
+  const lendingInner = (given: unknown) =>
+    typeof given === "function" ? (inner: unknown) => given(lendIfOurs(inner)) : given;
+  const start = async () => {
+    admit("");
+    const result = Promise.resolve(target);
+    running.add(result);
+    return await result.finally(() => running.delete(result));
+  };
+
+  return new Proxy(target, {
+    get(_, name, lent) {
+      const member = Reflect.get(target, name);
+      if (typeof member !== "function" || name === "constructor") return lendIfOurs(member);
+      return (...args: unknown[]) => {
+        if (name === "then" || name === "catch" || name === "finally") return Object(start())[name](...args);
+        return lendIfOurs(Reflect.apply(member, lent, name === "$transaction" ? args.map(lendingInner) : args));
+      };
+    },
+  });
+}
+
+function isQuery(value: unknown): value is object {
+  return Object(value)[Symbol.toStringTag] === "PrismaPromise";
+}
 
 function isPrisma(db: unknown): db is Prisma {
   return hasMethods<Prisma>(db, "$queryRawUnsafe");

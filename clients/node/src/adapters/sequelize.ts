@@ -2,6 +2,7 @@
 
 import {
   type Adapter,
+  type Admit,
   hasMethods,
   insideTransaction,
   type Library,
@@ -19,6 +20,7 @@ interface Sequelize {
 }
 
 interface Transaction {
+  readonly sequelize: Sequelize;
   readonly connection: PgClient;
   readonly finished?: string;
   readonly parent?: Transaction;
@@ -40,9 +42,7 @@ export const sequelize: Library = {
           const client = transaction.connection;
           adapter.timeoutMs = timeoutOf(client);
           const lent = withMembers(transaction, {
-            connection: lendPg(client, admit),
-            commit: async () => admit("COMMIT"),
-            rollback: async () => admit("ROLLBACK"),
+            ...admittingMembers(transaction, admit),
             afterCommit: (hook: Hook) => transaction.afterCommit(warningOfFailure(hook)),
           });
           // After `Sequelize.useCLS`, queries find their transaction here.
@@ -67,9 +67,26 @@ export const sequelize: Library = {
           throw error;
         });
       },
+      lend(admit, use) {
+        const lent = withMembers(tx, admittingMembers(tx, admit));
+        const namespace = Object(tx.sequelize.constructor)._cls;
+        if (namespace?.get("transaction") !== tx) return use(lent);
+        return Object(tx.sequelize.constructor)._clsRun(() => {
+          namespace.set("transaction", lent);
+          return use(lent);
+        });
+      },
     };
   },
 };
+
+function admittingMembers({ connection }: Transaction, admit: Admit): object {
+  return {
+    connection: lendPg(connection, admit),
+    commit: async () => admit("COMMIT"),
+    rollback: async () => admit("ROLLBACK"),
+  };
+}
 
 /** An error of the hook would look like a failed commit. */
 function warningOfFailure(hook: Hook): Hook {

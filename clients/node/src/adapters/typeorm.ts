@@ -2,6 +2,7 @@
 
 import {
   type Adapter,
+  type Admit,
   hasMethods,
   insideTransaction,
   type Library,
@@ -16,7 +17,7 @@ interface DataSource {
   readonly driver: { master?: { waitingCount: number } };
   readonly queryResultCache?: unknown;
   createQueryRunner(): QueryRunner;
-  createEntityManager(runner: QueryRunner): Manager;
+  createEntityManager(runner?: QueryRunner): Manager;
 }
 
 interface Manager {
@@ -77,9 +78,24 @@ export const typeorm: Library = {
     if (!runner?.isTransactionActive) throw outsideTransaction();
     const cachesAll = source.queryResultCache && Object(source.options.cache).alwaysEnabled;
     const cacheFix = cachesAll ? "turn off the cache's `alwaysEnabled`" : undefined;
-    return runner.connect().then((client) => ({ ...pgLockTarget(client, () => runner.isReleased), cacheFix }));
+    return runner.connect().then((client) => ({
+      ...pgLockTarget(client, () => runner.isReleased),
+      cacheFix,
+      lend(admit, use) {
+        const lent = lend(source, runner, client, admit);
+        return use(tx === runner ? lent : lent.manager);
+      },
+    }));
   },
 };
+
+/** The copy counts its nested transactions by itself, so one that failed work leaves open is not the caller's to end. */
+function lend(source: DataSource, runner: QueryRunner, client: PgClient, admit: Admit): QueryRunner {
+  const view = lendPg(client, admit);
+  const queryRunner = Object.create(runner);
+  const manager = Object.assign(source.createEntityManager(), { queryRunner });
+  return Object.assign(queryRunner, { manager, connect: async () => view, release: refuseRelease });
+}
 
 /** Subscribers run before and after the COMMIT, and can fail too, so only that statement tells the outcome. */
 async function commit(runner: QueryRunner, client: PgClient): Promise<void> {

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import inspect
 import sys
 from collections.abc import Iterator
+from contextvars import Context
 from typing import Any
 
 
@@ -22,6 +24,27 @@ def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
     while awaited is not None:
         yield awaited
         awaited = getattr(awaited, "cr_await", None)
+
+
+def task_awaiting(future: Any) -> asyncio.Task[Any] | None:
+    """Return the task that awaits a future, directly, through `asyncio.wait`, or as the job of an executor."""
+    of_loop = getattr(future, "_callbacks", None) or ()
+    for callback in getattr(future, "_done_callbacks", None) or [each for each, _ in of_loop]:
+        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+            return task
+        variables = inspect.getclosurevars(callback).nonlocals if inspect.isfunction(callback) else {}
+        if (woken := variables.get("waiter") or variables.get("destination")) and (task := task_awaiting(woken)):
+            return task
+    return None
+
+
+def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
+    """Yield each task that goes on although its `gather` has raised, with the context in which that was called."""
+    for task in asyncio.all_tasks():
+        for callback, context in getattr(task, "_callbacks", None) or ():
+            is_of_gather = getattr(callback, "__qualname__", "").startswith("gather.")
+            if is_of_gather and (outer := inspect.getclosurevars(callback).nonlocals.get("outer")) and outer.done():
+                yield task, context
 
 
 async def until_ended(*tasks: asyncio.Future[Any]) -> None:

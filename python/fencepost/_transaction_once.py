@@ -27,7 +27,7 @@ from fencepost._options import Span
 from fencepost._payloads import fingerprint
 from fencepost._results import Results, finish, finish_async
 from fencepost._tables import SHARED
-from fencepost._tasks import until_ended
+from fencepost._tasks import left_by_gather, until_ended
 from fencepost._turns import Turn
 from fencepost._values import Codec
 from fencepost.errors import Busy, Error, Invalid, NoResult, Unsupported, _with_status
@@ -41,6 +41,8 @@ _DEFAULT_KEEP = "24h"
 _MIN_KEEP_SECONDS = 0.01
 _MAX_KEEP_SECONDS = 365 * 24 * 3600
 _MAX_RESULT_BYTES = 256 * 1024
+# The time that the other steps of a failed `gather` get to finish. One of them may be waiting for the step that failed.
+_GATHER_SECONDS = 5
 _NO_RESULT = b"fencepost has no result"
 
 _calls: ContextVar[tuple[TransactionOnce, ...]] = ContextVar("fencepost.transaction_once", default=())
@@ -198,6 +200,8 @@ class TransactionOnce:
                 return finish(work, "transaction_once_async")
         except BaseException as error:
             clear_http_status(error)
+            if self._transaction.is_async and not isinstance(error, GeneratorExit):
+                await self._end_gathered_tasks()
             raise
         finally:
             with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
@@ -208,6 +212,16 @@ class TransactionOnce:
                     pass
             finally:
                 self._is_working = False
+
+    async def _end_gathered_tasks(self) -> None:
+        """`gather` raises while its other steps go on, and what they send after our rollback would be committed."""
+        while tasks := [task for task, context in left_by_gather() if self in context.get(_calls, ())]:
+            try:
+                await asyncio.wait(tasks, timeout=_GATHER_SECONDS)
+            finally:
+                for task in tasks:
+                    task.cancel()
+                await until_ended(*tasks)
 
     def _encode(self, result: object) -> str | None:
         text = self._results.encode(result)

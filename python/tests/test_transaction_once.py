@@ -98,6 +98,37 @@ def test_gathered_calls_take_turns(bank: str, other: Any, library: str) -> None:
 
 
 @pytest.mark.parametrize("library", ASYNC)
+def test_the_other_steps_of_a_failed_gather_leave_no_writes(
+    bank: str, other: Any, library: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("fencepost._transaction_once._GATHER_SECONDS", 1, raising=False)
+
+    async def main() -> None:
+        async with async_transaction(bank, library) as (once, execute):
+            steps: list[asyncio.Future[Any]] = []
+
+            async def write() -> None:
+                await asyncio.sleep(0.3)
+                await execute("INSERT INTO ledger VALUES (1)")
+
+            async def fail() -> None:
+                raise Thrown
+
+            async def work() -> None:
+                steps.extend(map(asyncio.ensure_future, [write(), asyncio.Event().wait(), asyncio.sleep(60)]))
+                await asyncio.gather(fail(), *steps[:2])
+
+            with pytest.raises(Thrown):
+                await once("k", work)
+            await asyncio.wait(steps[:1])
+            assert not steps[2].done(), "a task that the work has only started goes on"
+            await execute("INSERT INTO ledger VALUES (2)")
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+    assert entries(other) == "2"
+
+
+@pytest.mark.parametrize("library", ASYNC)
 def test_cancelled_work_leaves_no_writes(bank: str, other: Any, library: str) -> None:
     async def main() -> None:
         async with async_transaction(bank, library) as (once, execute):

@@ -164,18 +164,22 @@ class BaseLease(Hold):
     def _stays_until_commit(self) -> bool:
         """If it is too late to refuse this release, put it off until the transaction or the request ends."""
         guard = self._transaction_guard
-        transactions = guard.uncommitted() if guard else ()
-        request = guard.answered_request() if guard and transactions and self._loss() is None else None
-        if request is None:
+        if guard is None:
+            return False
+        transactions = guard.uncommitted()
+        request = guard.answered_request() if transactions else guard.unseen_request()
+        if request is None or self._loss():
             return False
 
         def is_uncommitted() -> bool:
-            return any(is_open() for is_open in transactions)
+            if transactions:
+                return any(is_open() for is_open in transactions)
+            return not request.is_in_background()  # we cannot know, but such a task may need the lock
 
         def release() -> None:
             if loss := self._loss():
                 logger.warning("%s; its transaction was still open", loss)
-            elif is_uncommitted():
+            elif transactions and is_uncommitted():
                 logger.error("%r ends with its request, which has not committed its writes; commit them", self.name)
             self._native.abandon()
             self._give_up()

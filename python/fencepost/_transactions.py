@@ -16,6 +16,7 @@ from __future__ import annotations
 import contextlib
 import functools
 import re
+import sys
 from collections.abc import Callable, Iterator
 from contextvars import ContextVar
 from typing import Any
@@ -130,6 +131,16 @@ class TransactionGuard:
     def answered_request(self) -> AnsweredRequest | None:
         """Return the request that ends or has taken the lock, if it is too late to refuse anything there."""
         return AnsweredRequest.current() or AnsweredRequest.of(self._owner())
+
+    def unseen_request(self) -> AnsweredRequest | None:
+        """Return the request whose dependency ends a lock that another task or thread has taken for it.
+
+        The endpoint has not inherited this guard then, so its writes were not recorded.
+        """
+        if self._ref in _guards.get() or "fastapi" not in sys.modules or "sqlalchemy" not in sys.modules:
+            return None
+        request = AnsweredRequest.current()
+        return request if request and request.is_ending_dependency else None
 
     def _remedy(self) -> str:
         sessions = [_session_of_writer(writer) for writer in self._open_writers()]

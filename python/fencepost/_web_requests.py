@@ -16,16 +16,20 @@ import inspect
 import itertools
 import linecache
 import sys
+import time
 from collections.abc import Callable
+from contextvars import Context
 from types import FrameType
 from typing import Any
 
 from fencepost._callers import pool_job, stack
 from fencepost._holds import entering_frames, is_generator
-from fencepost._tasks import awaited_by
+from fencepost._tasks import awaited_by, task_awaiting
 
 # In seconds. The usual request ends right after its commit, and we hear of that at once.
 _POLL_INTERVAL = 0.01
+# A pool's thread can begin its job before the task has begun to wait for it.
+_SECONDS_FOR_TASK = 1
 _AFTER_ENDPOINT = ("starlette.background", "starlette.responses")
 _ENTERS_DEPENDENCY = ("anyio.", "fastapi.dependencies.")  # a plain `def`, and an `async def`
 
@@ -35,6 +39,9 @@ class AnsweredRequest:
 
     def __init__(self, task: asyncio.Task[Any], frames: list[FrameType]) -> None:
         self._task = task
+        applications = [each.f_locals.get("scope") for each in frames if _is_application(each)]
+        is_lifespan = any(isinstance(scope, dict) and scope.get("type") == "lifespan" for scope in applications)
+        self.is_ending_dependency = _is_teardown(frames) and not is_lifespan
         # A test's client calls the application in its own task, which outlasts the request. So we also watch the
         # outermost application's frame, unless a generator around it hides that from `awaited_by`.
         self._frame = next(filter(_is_application, reversed(frames)), None)
@@ -66,6 +73,10 @@ class AnsweredRequest:
         if self._task.done() or self._frame is None:
             return not self._task.done()
         return self._frame in stack(sys._getframe()) or self._frame in _frames_of(self._task)
+
+    def is_in_background(self) -> bool:
+        """Return whether the request is running its background tasks."""
+        return any(_module(each) == "starlette.background" for each in _frames_of(self._task))
 
     def call_after(self, is_pending: Callable[[], bool], callback: Callable[[], object]) -> None:
         """Call back as soon as `is_pending` returns False, or the request has ended."""
@@ -123,13 +134,22 @@ def _yields_under_lock(file: str, line: int) -> bool:
 
 
 def _task_of_thread() -> asyncio.Task[Any] | None:
-    """Return the task that waits for this thread of AnyIO."""
+    """Return the task that waits for this thread, of AnyIO or of `asyncio.to_thread`."""
     job = pool_job()
-    for task in asyncio.all_tasks(job.get_loop()) if isinstance(job, asyncio.Future) else ():
-        waits = (each for each in _frames_of(task) if each.f_code.co_name == "run_sync_in_worker_thread")
-        if any(each.f_locals.get("future") is job for each in waits):
-            return task
-    return None
+    if not (isinstance(job, asyncio.Future) or _is_in_to_thread()):
+        return None
+    deadline = time.monotonic() + _SECONDS_FOR_TASK
+    while (task := task_awaiting(job)) is None and time.monotonic() < deadline:
+        time.sleep(0.001)
+    return task
+
+
+def _is_in_to_thread() -> bool:
+    items = (
+        each.f_locals.get("self") for each in stack(sys._getframe()) if _module(each) == "concurrent.futures.thread"
+    )
+    calls = (getattr(item, "fn", None) or getattr(item, "task", [None])[0] for item in items)  # `task` since 3.14
+    return any(isinstance(getattr(getattr(call, "func", None), "__self__", None), Context) for call in calls)
 
 
 def _frames_of(task: asyncio.Task[Any]) -> list[FrameType]:
@@ -142,9 +162,12 @@ def _is_coroutine(frame: FrameType) -> bool:
 
 def _is_after_endpoint(frames: list[FrameType]) -> bool:
     """The innermost frame comes first. Those of a waiting task have no `f_back`."""
+    return _is_teardown(frames) or any(_module(each) in _AFTER_ENDPOINT for each in frames)
+
+
+def _is_teardown(frames: list[FrameType]) -> bool:
     exiting = (frames[at + 1] for at, each in enumerate(frames[:-1]) if each.f_code.co_name == "__aexit__")
-    is_teardown = any(_module(each).startswith("fastapi.") for each in exiting)
-    return is_teardown or any(_module(each) in _AFTER_ENDPOINT for each in frames)
+    return any(_module(each).startswith("fastapi.") for each in exiting)
 
 
 def _is_application(frame: FrameType) -> bool:

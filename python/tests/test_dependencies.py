@@ -58,6 +58,24 @@ class Bank:
         finally:
             await asyncio.shield(lease.release())  # in another task
 
+    async def limited(self) -> AsyncIterator[None]:
+        lease = await asyncio.ensure_future(self.locks.aio.lock("a").acquire())  # as `wait_for` does before 3.12
+        yield
+        await lease.release()
+
+    def take(self) -> fencepost.Lease:
+        return self.locks.lock("a", wait=30).acquire()
+
+    def helped(self) -> Iterator[None]:
+        lease = self.take()
+        yield
+        lease.release()
+
+    async def threaded(self) -> AsyncIterator[None]:
+        lease = await asyncio.to_thread(self.take)
+        yield
+        await asyncio.to_thread(lease.release)
+
     def total(self) -> Any:
         until(lambda: not self.locks.states())
         with self.engine.connect() as connection:
@@ -70,7 +88,7 @@ def bank(fencepost_store: MemoryStore, tmp_path: Path) -> Bank:
 
 
 @pytest.mark.parametrize("scope", ["request", "function"])
-@pytest.mark.parametrize("form", ["lock", "acquired", "shielded"])
+@pytest.mark.parametrize("form", ["lock", "acquired", "shielded", "limited", "helped", "threaded"])
 def test_a_dependency_keeps_its_lock_until_the_commit(bank: Bank, form: str, scope: Any) -> None:
     @bank.app.post("/")
     def deposit(
@@ -96,6 +114,15 @@ def test_a_release_in_another_task_waits_for_the_commit_of_an_async_endpoint(ban
         assert client.post("/").status_code == 200
         assert bank.total() == 1
     assert bank.held_at_commit == [True]
+
+
+def test_a_background_task_gets_the_lock_of_a_dependency_whose_writes_are_unknown(bank: Bank) -> None:
+    @bank.app.post("/", dependencies=[Depends(bank.limited, scope="function")])
+    def deposit(background: BackgroundTasks) -> None:
+        background.add_task(lambda: bank.locks.lock("a", wait=10).acquire().release())
+
+    with TestClient(bank.app) as client:
+        assert client.post("/").status_code == 200
 
 
 def test_a_lock_that_waits_for_a_commit_ends_with_its_request(bank: Bank, caplog: pytest.LogCaptureFixture) -> None:

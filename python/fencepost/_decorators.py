@@ -142,11 +142,11 @@ class Naming:
                         _refuse_skip.reset(before)
 
         def tracked(*args: object, **given: object) -> object:
-            with calling(args):
+            with calling((*args, *given.values())):
                 return job(*args, **given)
 
         async def tracked_async(*args: object, **given: object) -> object:
-            with calling(args):
+            with calling((*args, *given.values())):
                 return await job(*args, **given)
 
         chosen = tracked_async if inspect.iscoroutinefunction(job) else tracked

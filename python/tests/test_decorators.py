@@ -98,6 +98,10 @@ def test_an_unnamed_job_does_not_skip_one_object_for_another(fencepost_store: Me
         def report(cls) -> str:
             return "sent"
 
+        @job()
+        def remind(self) -> str:
+            return "sent"
+
         @job("all users")
         def named(self) -> str:
             return "sent"
@@ -117,6 +121,7 @@ def test_an_unnamed_job_does_not_skip_one_object_for_another(fencepost_store: Me
     calls: list[tuple[Any, Any, str]] = [
         (lambda: User(1).digest(), User(2).digest, f'name_from="{own}.digest/{{self.id}}"`.*`name="{own}.digest"'),
         (lambda: asyncio.run(ann.later()), lambda: asyncio.run(Admin(1).later()), "__class__.__name__"),
+        (lambda: User.remind(self=ann), lambda: User.remind(self=User(2)), "self.id"),
         (User.report, Admin.report, "{cls.__name__}"),
         (lambda: of_tenant("a")(), of_tenant("b"), 'clean/{tenant}"'),
     ]
@@ -128,6 +133,23 @@ def test_an_unnamed_job_does_not_skip_one_object_for_another(fencepost_store: Me
     assert [User(1).named(), User(2).named()] == ["sent", None]
     fencepost_store.advance("1d")
     assert User(3).digest() == "sent", "a call that is due skips nobody"
+
+
+@pytest.mark.quick
+def test_an_object_that_is_rebuilt_with_its_own_connection_is_skipped(fencepost_store: MemoryStore) -> None:
+    class Cleaner:
+        def __init__(self, tenant: str) -> None:
+            self.tenant, self.connection = tenant, object()
+
+        @fencepost_store.locks.once_per("1d")
+        def clean(self) -> str:
+            return "cleaned"
+
+    assert Cleaner("a").clean() == "cleaned"
+    with pytest.warns(fencepost.LockWarning, match='if one run is enough, pass `name=".*Cleaner.clean"`'):
+        assert Cleaner("a").clean() is None
+    with pytest.raises(fencepost.Invalid, match="name_from"):
+        Cleaner("b").clean()
 
 
 def test_a_wrong_decorator_fails_where_it_is_written(redis_locks: fencepost.Locks) -> None:

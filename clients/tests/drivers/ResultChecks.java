@@ -32,6 +32,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.UUID;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Flow;
 import java.util.concurrent.SubmissionPublisher;
@@ -144,6 +145,9 @@ final class ResultChecks {
         assertThrows(InvalidRequestException.class, () -> locks.withLock("a", NOW, any -> new SubmissionPublisher<>()));
         assertThrows(InvalidRequestException.class,
                 () -> locks.once("a", Object.class, NOW, lease -> new SubmissionPublisher<>()));
+        for (Object lazy : List.of(Stream.of(1).map(String::valueOf), (Callable<String>) () -> "paid")) {
+            assertThrows(InvalidRequestException.class, () -> locks.once("a", Object.class, NOW, lease -> lazy));
+        }
         assertEquals("ran", locks.withLock("a", NOW, lease -> locks.once("a", String.class, NOW, key -> "ran")));
 
         CompletableFuture<String> failing = new CompletableFuture<>();

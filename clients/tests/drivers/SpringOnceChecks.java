@@ -1,6 +1,7 @@
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import fencepost.InvalidRequestException;
 import fencepost.OnceKeys;
@@ -57,6 +58,11 @@ final class SpringOnceChecks extends OrmChecks {
         Threads.Step call = () -> call("a", () -> write(1));
         assertThrows(InvalidRequestException.class, call::run);
         Callbacks.afterCommitOf(transactions(), () -> assertThrows(InvalidRequestException.class, call::run));
+
+        var another = Shop.pool(Shop.URL, 1);
+        inTransaction(() -> assertTrue(assertThrows(InvalidRequestException.class,
+                () -> keys.transactionOnce(another, "a", int.class, NOW, own -> write(1)))
+                .getMessage().contains("pass the transaction manager's DataSource")));
 
         // Nobody would commit this pool's connection.
         var manual = Shop.pool(Shop.URL, 1);

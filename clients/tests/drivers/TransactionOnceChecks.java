@@ -114,6 +114,9 @@ final class TransactionOnceChecks {
                 insert(7).run(own);
                 return new CompletableFuture<>();
             }));
+            assertThrows(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", Object.class, NOW,
+                    own -> List.of(insert(8).run(own)).stream()));
+            assertThrows(InvalidRequestException.class, () -> call(db, "b", NOW.payload("\ud800"), insert(9)));
             assertThrows(InvalidRequestException.class, () -> keys.transactionOnce(db, "a", List.class, NOW, null));
             call(db, "a", NOW, own -> locks.once("outside", String.class, NOW.inTransaction(), lease -> "sent"));
             db.commit();

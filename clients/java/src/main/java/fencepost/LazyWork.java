@@ -1,11 +1,13 @@
 package fencepost;
 
+import java.lang.reflect.Type;
 import java.util.Arrays;
 import java.util.Iterator;
 import java.util.Set;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletionStage;
 import java.util.concurrent.Future;
+import java.util.function.Supplier;
 import java.util.stream.BaseStream;
 
 /** Recognizes results that stand for work which has not run yet. It goes by names, so as to depend on no library. */
@@ -51,6 +53,20 @@ final class LazyWork {
             throw new InvalidRequestException("the work has returned a " + result.getClass().getName() + ", which "
                     + "begins only when somebody subscribes, so " + outcome + "; wait for its value inside the work, "
                     + "as with Mono's block()");
+        }
+    }
+
+    /** Refuses a result that {@link #refuseAsResult} could not see, because it was declared as {@code Object}. */
+    static void refuseUndeclared(Object result, Type type, String outcome) {
+        if (type != Object.class || Futures.isFuture(result)) {
+            return;
+        }
+        if (result instanceof BaseStream || result instanceof Iterator) {
+            throw new InvalidRequestException("the work has returned a stream or an iterator instead of running it, so "
+                    + outcome + "; collect it inside the work, as with toList()");
+        } else if (result instanceof Callable || result instanceof Runnable || result instanceof Supplier) {
+            throw new InvalidRequestException("the work has returned a function instead of running it, so " + outcome
+                    + "; call it inside the work");
         }
     }
 

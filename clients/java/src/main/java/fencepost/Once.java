@@ -22,7 +22,7 @@ record Once(
             return codec.read(key, begun.reply().body().get("result"), type);
         }
 
-        T result = work(lease, options, work);
+        T result = work(lease, type, options, work);
         if (Futures.isFuture(result)) { // the key stays busy until its outcome is known
             lease.stopWorkBy(() -> {});
             Futures.whenDone(result, () -> lease.keep(() -> codec.write(key, result, type)), lease::end);
@@ -38,11 +38,12 @@ record Once(
     }
 
     /** Returns the result of work that has finished. Otherwise it frees the key, and throws. */
-    private static <T, E extends Exception> T work(OnceLease lease, Options options, Work<T, E> work)
+    private static <T, E extends Exception> T work(OnceLease lease, Type type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         try {
             T result = work.run(lease);
             LazyWork.refusePublisher(result, "nothing was stored, and the key is free");
+            LazyWork.refuseUndeclared(result, type, "nothing was stored, and the key is free");
             if (!Futures.isFuture(result) && lease.endStops() && !options.succeedsAfterStop()) {
                 Thread.interrupted();
                 throw new InterruptedException("the work of " + lease.name() + " has returned after it was told to "

@@ -129,7 +129,7 @@ public final class OnceKeys {
                     + "make the method @Transactional, or without Spring, pass your transaction's Connection");
         }
         try (Connection connection = current.getConnection()) {
-            return call.run(connection, work);
+            return call.run(SpringTransactions.inTransaction(connection), work);
         } catch (SQLException error) {
             throw new FencepostException("database", "a statement has failed, so the work of " + key + " is not done: "
                     + error.getMessage(), error);

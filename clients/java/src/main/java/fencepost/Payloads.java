@@ -95,6 +95,10 @@ final class Payloads {
             return sha256(bytes);
         }
         JsonElement json = write(forTable, payload);
+        if (!UTF_8.newEncoder().canEncode(json.toString())) { // `getBytes` would write "?" for it
+            throw new InvalidRequestException("the payload has half a surrogate pair, which UTF-8 cannot hold, so the "
+                    + "work has not run; remove that character");
+        }
         if (json instanceof JsonPrimitive text && text.isString()) {
             return sha256(text.getAsString().getBytes(UTF_8));
         }

@@ -65,6 +65,16 @@ public final class SpringTransactions {
                 : (DataSource) spring.create("jdbc.datasource.TransactionAwareDataSourceProxy", DataSource.class, pool);
     }
 
+    /** Returns this connection from {@link #currentTransactionOf}, or throws if the transaction is another pool's. */
+    static Connection inTransaction(Connection connection) throws SQLException {
+        if (connection.getAutoCommit()) {
+            throw new InvalidRequestException("Spring's open transaction is not on this DataSource, so the call has "
+                    + "done nothing; pass the transaction manager's DataSource, or name this one's manager in "
+                    + "@Transactional");
+        }
+        return connection;
+    }
+
     /** Refuses a transaction on this pool, and frees the thread's connections, which the lock's holder may need. */
     void prepareThread() throws SQLException {
         Object holder = spring.resourceOf(pool);

@@ -136,7 +136,7 @@ public final class TransactionLock {
                     + "once; make the method @Transactional, or without Spring, pass your transaction's Connection");
         }
         try (Connection connection = current.getConnection()) {
-            take(connection, options);
+            take(SpringTransactions.inTransaction(connection), options);
         } catch (SQLException error) {
             throw new FencepostException("database", "cannot take the transaction lock: " + error.getMessage(), error);
         } catch (InterruptedException error) {

@@ -166,6 +166,7 @@ final class TransactionOnce {
             TransactionWork<T, E> work) throws E, SQLException, InterruptedException {
         try {
             T result = TransactionCheck.<T, E>runInOwnTransaction(() -> work.run(connection));
+            LazyWork.refuseUndeclared(result, type, "its writes were rolled back");
             spring.flush();
             keep(connection, encode(result));
             return result;

@@ -59,7 +59,7 @@ pub(crate) struct Excerpts<'a> {
 enum Detail {
     EachHolder,
     /// The operation concerns no holder but the claim's own. This has the summary in the last record, if it had one.
-    OwnHolder(Option<Summary>),
+    OwnHolder(Option<Box<Summary>>),
 }
 
 impl<'a> Excerpts<'a> {
@@ -125,7 +125,8 @@ impl<'a> Excerpts<'a> {
         let without_others = [row.get(..OTHERS_COLUMN)?, &[mysql_async::Value::NULL]].concat();
         let mut seen = statements::seen(&without_others, sent).ok().filter(|seen| seen.record.holders.is_empty())?;
         let now = seen.now.or_later_by(self.client.clock.now().since(sent.moment()));
-        last.insert(Summary::of(holders, self.owner?, now, self.client.connection.liveness())?).fill(&mut seen.record);
+        let summary = Summary::of(holders, self.owner?, now, self.client.connection.liveness())?;
+        last.insert(Box::new(summary)).fill(&mut seen.record);
         Some(seen)
     }
 

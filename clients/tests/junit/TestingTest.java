@@ -106,11 +106,14 @@ class TestingTest {
     @Test
     void twoHostsRunEachTickOnce() {
         List<Instant> ticks = new CopyOnWriteArrayList<>();
-        for (int host = 0; host < 2; host++) {
-            locks.schedule("a", "@daily", Options.waitForever().timeZone(ZoneOffset.UTC), run -> ticks.add(run.tick()));
-        }
-        for (int day = 0; day < 3; day++) {
-            locks.testing().advance(ofDays(1));
+        Options inUtc = Options.waitForever().timeZone(ZoneOffset.UTC);
+        try (Fencepost second = Fencepost.open("memory:own")) {
+            for (Fencepost host : List.of(locks, second)) {
+                host.schedule("a", "@daily", inUtc, run -> ticks.add(run.tick()));
+            }
+            for (int day = 0; day < 3; day++) {
+                locks.testing().advance(ofDays(1));
+            }
         }
         List<Long> hours = ticks.stream().map(tick -> Duration.between(ticks.get(0), tick).toHours()).toList();
         assertEquals(List.of(0L, 24L, 48L), hours);

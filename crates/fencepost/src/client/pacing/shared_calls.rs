@@ -57,7 +57,7 @@ impl<K: Hash + Eq + Clone, T: Clone + Send + Sync + 'static> SharedCalls<K, T> {
         }
 
         let _ = reply.changed().await; // fails if the task has ended without a reply
-        let shared = reply.borrow().as_ref().map(|reply| reply.as_ref().map(T::clone).map_err(Error::copied));
+        let shared = reply.borrow().as_ref().map(|reply| reply.as_ref().map_err(Error::copied).cloned());
         match shared {
             Some(reply) => reply,
             // The task has ended with its runtime, or its last caller left just before this one came.

@@ -19,7 +19,10 @@ use std::{
     },
 };
 
-use tokio::sync::{mpsc, oneshot};
+use tokio::{
+    runtime::Handle,
+    sync::{mpsc, oneshot},
+};
 
 use crate::{
     claim_path::PathChoice,
@@ -40,6 +43,10 @@ pub trait SendBatch: Send + Sync + 'static {
     type Answer: Send;
     /// Why a batch failed, if its requests would fail alone too.
     type Failure: Clone + Send;
+
+    /// On a runtime with several threads, up to this many tasks send their requests alone. Raise it if a batch saves
+    /// the server less than it costs to pass the requests between threads.
+    const FEW_TASKS: usize = 1;
 
     /// Sends requests for different locks. Returns a result for each of them, in their order.
     fn send_batch(
@@ -71,6 +78,8 @@ type Reply<C> = Result<Batched<<C as SendBatch>::Answer>, <C as SendBatch>::Fail
 pub struct Batcher<C: SendBatch> {
     entries: mpsc::UnboundedSender<Entry<C>>,
     in_flight: AtomicUsize,
+    /// Batches begin when more requests than this are in flight.
+    threshold: usize,
     choice: PathChoice,
 }
 
@@ -92,7 +101,9 @@ impl<C: SendBatch> Batcher<C> {
         if let Some(connection) = connection {
             task::spawn(gather(connection, received, choice));
         }
-        Self { entries, in_flight: AtomicUsize::new(0), choice }
+        let has_threads = Handle::try_current().is_ok_and(|runtime| runtime.metrics().num_workers() > 1);
+        let threshold = if has_threads { C::FEW_TASKS } else { 1 };
+        Self { entries, in_flight: AtomicUsize::new(0), threshold, choice }
     }
 
     /// Counts a request as in flight.
@@ -118,7 +129,8 @@ impl<C: SendBatch> InFlight<'_, C> {
     /// As for a single request: the server may apply one that is on its way.
     pub async fn try_batch(&self, lock: &LockName, request: impl FnOnce() -> Option<C::Request>) -> Reply<C> {
         let entries = &self.0.entries;
-        if !self.0.choice.acts_busy(!self.is_alone()) || entries.is_closed() {
+        let is_busy = self.0.in_flight.load(Relaxed) > self.0.threshold;
+        if !self.0.choice.acts_busy(is_busy) || entries.is_closed() {
             return Ok(Batched::LEFT_OUT);
         }
         let Some(request) = request() else { return Ok(Batched::LEFT_OUT) };
@@ -223,6 +235,7 @@ mod tests {
         type Request = String;
         type Answer = String;
         type Failure = &'static str;
+        const FEW_TASKS: usize = 3;
 
         async fn send_batch(&self, requests: Vec<String>) -> Result<Vec<Batched<String>>, &'static str> {
             self.0.lock().push(requests.clone());
@@ -250,6 +263,25 @@ mod tests {
         let _earlier = batcher.begin();
         assert_eq!(ask(&batcher, "a").await, Ok(Batched::LEFT_OUT));
         assert!(echo.0.lock().is_empty());
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn on_several_threads_few_tasks_make_no_batch() {
+        let (_, batcher) = started();
+        let _earlier = [batcher.begin(), batcher.begin()];
+        let third = batcher.begin();
+        let lock = LockName::new("a").unwrap();
+        let is_offered = async |in_flight: &InFlight<'_, Echo>| {
+            let mut is_offered = false;
+            let request = || {
+                is_offered = true;
+                None
+            };
+            in_flight.try_batch(&lock, request).await.unwrap();
+            is_offered
+        };
+        assert!(!is_offered(&third).await);
+        assert!(is_offered(&batcher.begin()).await);
     }
 
     #[tokio::test]

@@ -268,6 +268,10 @@ impl SendBatch for BatchSender {
     type Answer = Changed;
     type Failure = Failure;
 
+    /// The connection pipelines their requests anyway, and the server can then work while the client does. On two
+    /// threads, 4 to 8 tasks are a fifth faster without batches, and from about 12 on they are not.
+    const FEW_TASKS: usize = 12;
+
     async fn send_batch(&self, changes: Vec<Change>) -> Result<Vec<Batched<Changed>>, Failure> {
         // Only a master gets batches, since a proxy may send a script to the shard of its first key.
         if self.refused.load(Relaxed) || !self.connection.had_a_master() {

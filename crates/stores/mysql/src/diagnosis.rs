@@ -1,6 +1,7 @@
 //! Checks the server's settings for `fencepost doctor`.
 
 mod load;
+mod privileged;
 pub(crate) mod replica;
 
 use std::collections::HashMap;
@@ -11,11 +12,14 @@ use fencepost_core::{
     error::ErrorKind,
 };
 
-use self::replica::{Upstream, writable_replica};
+use self::{
+    privileged::rows_if_allowed,
+    replica::{Upstream, writable_replica},
+};
 use crate::{
     client::Client,
     failure::{self, Failure},
-    receipt::{Binlog, Row, column},
+    receipt::{Binlog, column},
     statements::NOW,
 };
 
@@ -115,14 +119,6 @@ async fn unchecked_read_only(client: &Client) -> Result<Option<Finding>, Failure
             )
             .change("set `binlog_format` to ROW or MIXED, or demote a primary with `super_read_only = ON`")
     }))
-}
-
-/// `None` if the server refuses the query.
-async fn rows_if_allowed(client: &Client, text: &str) -> Result<Option<Vec<Row>>, Failure> {
-    match client.connection.call(text.to_owned()).await {
-        Err(failure) if failure.kind == ErrorKind::Unavailable => Err(failure),
-        answer => Ok(answer.ok().map(|answer| answer.rows)),
-    }
 }
 
 async fn value(client: &Client, text: &str) -> Result<u64, Failure> {

@@ -2,7 +2,7 @@
 
 use fencepost_core::diagnosis::{Finding, Severity};
 
-use super::rows_if_allowed;
+use super::privileged::rows_if_allowed;
 use crate::{client::Client, failure::Failure, receipt::column, room::Connections};
 
 /// A transaction of this many seconds is a dump, a long report, or forgotten.

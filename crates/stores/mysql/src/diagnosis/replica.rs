@@ -6,7 +6,7 @@
 
 use fencepost_core::diagnosis::{Finding, Severity};
 
-use super::rows_if_allowed;
+use super::privileged::rows_if_allowed;
 use crate::{
     client::Client,
     failure::Failure,

@@ -81,6 +81,19 @@ async fn a_rarer_schedule_of_a_client_of_the_service_counts_before_its_first_run
     fleet.assert_ledger_agrees().await;
 }
 
+#[tokio::test]
+async fn after_a_rollback_a_hanging_run_raises_the_alarm_once_the_rarer_schedules_client_has_left() {
+    let mut fleet = after_a_success("rollback", Timers::OfTheService).await;
+    fleet.roll_out(Every::minutes(60), 1800).await;
+    fleet.pass(10).await;
+    fleet.run_by_hand().await;
+    fleet.roll_out(Every::minutes(5), 600).await;
+
+    fleet.pass(600 + 130).await;
+    assert!(!fleet.problems().await.is_empty());
+    fleet.assert_ledger_agrees().await;
+}
+
 /// Returns one host whose job runs every five minutes, with three attempts, and has just succeeded for the first time.
 async fn after_a_success(name: &str, timers: Timers) -> Fleet {
     let mut fleet = Fleet::open(name, timers, 3, Every::minutes(5)).await;

@@ -298,6 +298,10 @@ impl Fleet {
         if let Some(asked) = current.filter_map(|host| host.requests.lock().unwrap().last).max() {
             self.ledger.client_asked(asked);
         }
+        let rarer = self.hosts.iter().filter(|host| host.schedule.0 > self.deployed.0);
+        if let Some(asked) = rarer.filter_map(|host| host.requests.lock().unwrap().last).max() {
+            self.ledger.rival_asked(asked);
+        }
 
         if let Ok(Due { lease, turn, schedule, ended }) = self.due.1.try_recv() {
             self.note(&format!("attempt {} at {} of {schedule:?}", turn.attempt(), instant(turn.tick_unix_ms())));

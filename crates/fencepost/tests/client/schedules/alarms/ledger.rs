@@ -49,6 +49,8 @@ pub(super) struct Ledger {
     is_in_doubt: bool,
     /// When a client of the service last asked about the deployed schedule, if the job has such clients.
     asked: Option<u64>,
+    /// When such a client last asked about a schedule that is rarer than the deployed one.
+    rival_asked: Option<u64>,
     /// The schedule of the last run, or the first one that the store has learned.
     proven: Option<Every>,
 }
@@ -129,6 +131,10 @@ impl Ledger {
         self.asked = Some(at);
     }
 
+    pub(super) fn rival_asked(&mut self, at: u64) {
+        self.rival_asked = Some(at);
+    }
+
     pub(super) fn host_left(&mut self) {
         self.is_in_doubt |= self.is_unproven();
     }
@@ -193,6 +199,8 @@ impl Ledger {
             .first()
             .zip(self.schedule)
             .is_some_and(|(tick, every)| self.now <= tick + every.allowed_delay() + LINGERS);
-        self.asked.is_some() && (self.is_in_doubt || self.is_unproven() || has_just_missed)
+        // The requests don't say which schedule was deployed last, so the rarer one counts while its client keeps asking.
+        let has_rival = self.rival_asked.is_some_and(|asked| self.now <= asked + LINGERS);
+        self.asked.is_some() && (self.is_in_doubt || self.is_unproven() || has_just_missed || has_rival)
     }
 }

@@ -30,7 +30,7 @@ def test_autogenerate_leaves_the_tables_of_the_store_alone(shop: Shop) -> None:
         with shop.engine.connect() as connection:
             context = MigrationContext.configure(connection, opts={"include_schemas": not shop.is_mysql, **options})
             changes = compare_metadata(context, Base.metadata)
-        return {change[1].fullname for change in changes if change[0] == "remove_table"}
+        return {change[1].fullname for change in changes if isinstance(change, tuple) and change[0] == "remove_table"}
 
     try:
         assert dropped() >= ({"fencepost_locks"} if shop.is_mysql else {"fencepost.locks", "elsewhere.locks"})

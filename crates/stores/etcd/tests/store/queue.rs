@@ -220,7 +220,7 @@ async fn waiters_join_a_long_queue_without_reading_it() {
 
 /// The test claims again after each failure, as the library does.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs etcd; slow"]
+#[ignore = "needs etcd; timed"]
 async fn w3_a_waiter_that_has_learnt_of_an_outage_keeps_its_place() {
     let cluster = EtcdCluster::start(1);
     let network = Network::before(cluster.address(0)).await.unwrap();

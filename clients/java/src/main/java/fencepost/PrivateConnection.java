@@ -38,9 +38,8 @@ import java.util.function.Predicate;
 // which would have to wake even a lone caller. A virtual thread never reads, since busy carriers would then hold up the
 // renewals (R1), so a worker reads in its place.
 //
-// Callers whose replies came together usually send their next requests together. So until all of them have woken, new
-// requests collect, and the last to wake writes them all. Renewals don't wait for that (R1), and nothing waits for a
-// virtual thread, whose carriers can be busy for any time.
+// Each caller writes its request at once. Rejected: one write for all callers that have woken together, which saves CPU
+// time, but makes eight threads a tenth slower, since the service idles meanwhile.
 //
 // The reader blocks in a selector, which gives it a timeout, and leaves the connection open at an interrupt. Rejected:
 // a blocking channel, which an interrupt closes.
@@ -67,8 +66,6 @@ final class PrivateConnection {
     private final AtomicBoolean isWriting = new AtomicBoolean();
     /** Only the thread that has set this uses {@link #input} and the selector. */
     private final AtomicBoolean isReading = new AtomicBoolean();
-    /** How many threads have been woken for their replies, and have not run yet. Changed within the monitor. */
-    private volatile int waking;
     private ByteBuffer output = ByteBuffer.allocate(0);
     private ByteBuffer input = ByteBuffer.allocate(BUFFER_BYTES);
     /** Whether the socket was full at the last write, so that the reader has to go on with it. */
@@ -82,9 +79,8 @@ final class PrivateConnection {
         private final ByteBuffer frame;
         private final long timeoutMs;
         private final Stopwatch sent = new Stopwatch();
-        // The monitor of `open` guards these two.
+        /** Guarded by the monitor of {@link #open}. */
         private boolean isCancelled;
-        private boolean isWaking;
         /** Null unless a thread waits for the reply. */
         private volatile Thread waiter;
         private volatile Response response;
@@ -118,14 +114,12 @@ final class PrivateConnection {
         byte[] head = (id + method + request.path() + " " + content.length + "\n").getBytes(US_ASCII);
         ByteBuffer frame = ByteBuffer.allocate(head.length + content.length).put(head).put(content).flip();
         Call call = new Call(id, frame, request.timeoutMs());
-        boolean isRenewal = request.path().equals(RenewalBatch.PATH);
+        Queue<ByteBuffer> queue = request.path().equals(RenewalBatch.PATH) ? unsentRenewals : unsent;
         synchronized (open) {
             open.put(id, call);
-            (isRenewal ? unsentRenewals : unsent).add(frame); // before anybody can cancel it
+            queue.add(frame); // before anybody can cancel it
         }
-        if (isRenewal || waking == 0) {
-            write();
-        }
+        write();
         return call;
     }
 
@@ -152,7 +146,8 @@ final class PrivateConnection {
             abandon(call);
             throw new SocketTimeoutException("timed out after " + call.timeoutMs + " ms");
         } finally {
-            stopWaiting(call);
+            call.waiter = null;
+            wakeNextReader();
         }
     }
 
@@ -197,20 +192,6 @@ final class PrivateConnection {
         } catch (IOException error) {
             Log.warn("cannot close the connection to the private service", error);
         }
-    }
-
-    private void stopWaiting(Call call) {
-        boolean isLastToWake;
-        synchronized (open) {
-            call.waiter = null;
-            waking -= call.isWaking ? 1 : 0;
-            call.isWaking = false;
-            isLastToWake = waking == 0;
-        }
-        if (isLastToWake) {
-            write();
-        }
-        wakeNextReader();
     }
 
     private void readOrPark(Call call, long timeMs) {
@@ -357,28 +338,19 @@ final class PrivateConnection {
             String body = new String(input.array(), start + headEnd + 1, length, UTF_8);
             input.position(start + headEnd + 1 + length);
 
-            deliver(id, status, body);
+            Call call;
+            synchronized (open) {
+                call = open.remove(id);
+            }
+            if (call != null) { // or else it was abandoned
+                call.response = new Response(status, body, call.sent);
+                if (call.waiter != Thread.currentThread()) {
+                    LockSupport.unpark(call.waiter);
+                }
+            }
             return true;
         } catch (NumberFormatException | IndexOutOfBoundsException error) {
             throw new ProtocolException("the reply is not Fencepost's");
         }
-    }
-
-    private void deliver(long id, int status, String body) {
-        Thread waiter;
-        synchronized (open) {
-            Call call = open.remove(id);
-            if (call == null) { // it was abandoned
-                return;
-            }
-            call.response = new Response(status, body, call.sent);
-            waiter = call.waiter;
-            if (waiter == null || waiter == Thread.currentThread()) {
-                return;
-            }
-            call.isWaking = !Background.isVirtual(waiter);
-            waking += call.isWaking ? 1 : 0;
-        }
-        LockSupport.unpark(waiter);
     }
 }

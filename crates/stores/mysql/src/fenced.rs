@@ -9,7 +9,8 @@ mod installed;
 mod schema;
 mod script;
 mod strict;
-mod survey;
+#[doc(hidden)]
+pub mod survey;
 
 use fencepost_core::error::Error;
 
@@ -17,7 +18,6 @@ use self::schema::named;
 pub use self::{
     schema::NO_FENCE,
     strict::{StrictTable, WRONG_LOCK},
-    survey::check_strict_tables,
 };
 
 /// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.

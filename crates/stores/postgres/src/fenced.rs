@@ -4,7 +4,8 @@
 //! check every write against it, whichever driver or ORM sends it.
 
 mod strict;
-mod survey;
+#[doc(hidden)]
+pub mod survey;
 
 use std::fmt;
 
@@ -15,10 +16,7 @@ use fencepost_core::{
 use tokio_postgres::{GenericClient, Row, error::SqlState};
 
 use self::strict::quoted;
-pub use self::{
-    strict::{NO_FENCE, StrictTable, WRONG_LOCK},
-    survey::check_strict_tables,
-};
+pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::session::Parameter;
 
 /// The SQLSTATE of a write that was rejected because the row has seen a newer fence. Stop the work if you get it.

@@ -15,9 +15,9 @@ const CHECK: &str = "strict-tables";
 pub(super) async fn findings(global: &Global) -> Vec<Finding> {
     let checks = match Database::named(global, false) {
         #[cfg(feature = "postgres")]
-        Ok(Database::Postgres(url)) => fencepost_postgres::fenced::check_strict_tables(url).await,
+        Ok(Database::Postgres(url)) => fencepost_postgres::fenced::survey::check_strict_tables(url).await,
         #[cfg(feature = "mysql")]
-        Ok(Database::Mysql(url)) => fencepost_mysql::fenced::check_strict_tables(url).await,
+        Ok(Database::Mysql(url)) => fencepost_mysql::fenced::survey::check_strict_tables(url).await,
         Err(_) => return Vec::new(),
     };
 

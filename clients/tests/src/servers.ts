@@ -25,12 +25,17 @@ export async function eventually(condition: () => boolean | Promise<boolean>): P
   }
 }
 
-/** Below the ports of the Rust tests and of outgoing connections, so that a restarted server gets its port again. */
-let nextPort = 8000 + (process.pid % 5) * 400;
+/**
+ * Below the ports of the Rust tests and of outgoing connections, so that a restarted server gets its port again.
+ * The range also has none of the ports that `fetch` refuses, such as 6697 and 10080.
+ */
+const FIRST_PORT = 8000;
+const PORTS = 2000;
+let portsTried = (process.pid % 5) * 400;
 
 async function freePort(): Promise<number> {
   for (;;) {
-    const port = nextPort++;
+    const port = FIRST_PORT + (portsTried++ % PORTS);
     const probe = createServer().listen(port, "127.0.0.1");
     if (await once(probe, "listening").catch(() => false)) {
       await once(probe.close(), "close");

@@ -16,8 +16,8 @@ use std::{
 };
 
 /// The ports are below the range of outgoing connections. Such a connection could take a port before the server starts,
-/// or during its restart.
-const FIRST: u16 = 10_000;
+/// or during its restart. They begin above 10080, the highest port that browsers refuse.
+const FIRST: u16 = 10_100;
 const BLOCKS: u16 = 440;
 const PORTS_PER_BLOCK: u16 = 50;
 /// A long run of the laboratory must leave blocks for others, and for itself.

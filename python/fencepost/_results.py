@@ -10,6 +10,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import inspect
+import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -70,16 +71,19 @@ class Results:
 
     def decode(self, text: str) -> Any:
         """Return the result that an earlier call has stored."""
-        return self._codec[1](decode(text)) if self._codec else decode(text)
+        return self._restore(decode(text))
 
     def own(self, text: str | None, result: object) -> Any:
         """Return the result as later callers get it, or else unchanged."""
         try:
-            return result if text is None else self.decode(text)
+            return result if text is None else self._restore(json.loads(text))  # our own floats are exact
         except Exception as error:
             message = "%s: the work is done, and this call returns its result unchanged, since the `codec` failed: %s"
             logger.warning(message, self._key, error)
             return result
+
+    def _restore(self, value: object) -> Any:
+        return self._codec[1](value) if self._codec else value
 
 
 def _listed(result: object) -> object:

@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import enum
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
+from itertools import chain
 from typing import Any, Final, TypedDict, TypeVar, Union
 
 from fencepost._options import Span
 from fencepost.errors import Invalid
 
 Result = TypeVar("Result")
+
+_SCALARS = {str, int, float, bool, type(None)}
 
 Plain = TypeVar("Plain", bound=Union[str, int, float, None])
 """A result that comes back from JSON with its type."""
@@ -65,7 +68,8 @@ def decode(text: str) -> Any:
 def encode_exactly(value: object) -> str:
     """Like `encode`, but refuse keys that JSON would turn into strings, under which the program would find nothing."""
     text = encode(value)  # first, since it refuses cycles
-    if any(not isinstance(key, str) for part in _parts(value) if isinstance(part, dict) for key in part):
+    dicts = (part for part in _parts(value) if isinstance(part, dict))
+    if not all(issubclass(kind, str) for kind in set(map(type, chain.from_iterable(dicts)))):
         raise Invalid("a key in the value is not a string, and would come back as one; convert it with `str`")
     return text
 
@@ -86,15 +90,19 @@ def encode_for_cell(value: object) -> str | None:
     return text
 
 
-def _parts(value: object) -> Iterator[object]:
-    pending = [value]
-    while pending:
-        yield (part := pending.pop())
-        if isinstance(part, (dict, list, tuple)):
-            pending.extend(part.values() if isinstance(part, dict) else part)
+def _parts(value: object) -> Sequence[object]:
+    """List a value and all that it contains."""
+    parts = [value]
+    for part in parts:  # it also visits what it appends
+        if type(part) not in _SCALARS and isinstance(part, (dict, list, tuple)):
+            parts += part.values() if isinstance(part, dict) else part
+    return parts
 
 
 def _exact_number(digits: str) -> float | Decimal:
-    number, exact = float(digits), Decimal(digits)
+    number = float(digits)
+    if repr(number) == digits:
+        return number
+    exact = Decimal(digits)
     # Some languages write a float with 17 digits, and not with as few as they can.
     return number if exact in (Decimal(repr(number)), Decimal(f"{number:.17g}")) else exact

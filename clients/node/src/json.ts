@@ -55,7 +55,23 @@ type Member<T> = unknown extends T ? T : T extends Omitted ? undefined : Value<T
 /** Returns the JSON of a result. Throws if that would lose some of its data. */
 export function resultToJson(result: unknown): string {
   if (typeof result === "function") throw unfit("a function");
-  return JSON.stringify(result, keepData) ?? "null";
+  return JSON.stringify(result, isPlain(result) ? undefined : keepData) ?? "null";
+}
+
+/** A cycle reaches this depth, and is then left to `JSON.stringify`. */
+const MAX_PLAIN_DEPTH = 64;
+
+/** Whether a value has nothing to convert or refuse. It then needs no replacer, which is several times faster. */
+export function isPlain(value: unknown, depth = 0): boolean {
+  if (typeof value === "number") return Number.isFinite(value);
+  if (typeof value === "string" || typeof value === "boolean" || value === null || value === undefined) return true;
+  if (typeof value !== "object" || depth === MAX_PLAIN_DEPTH) return false;
+
+  const prototype = Object.getPrototypeOf(value);
+  if (prototype === Date.prototype) return Number.isFinite(Number(value)) && !Object.hasOwn(value, "toJSON");
+  const isLiteral = prototype === Object.prototype || prototype === Array.prototype;
+  if (!isLiteral || Object(value).toJSON || whatHasNotRun(value)) return false;
+  return Object.values(value).every((member) => isPlain(member, depth + 1));
 }
 
 /** Converts what the row of an ORM can have. It is a replacer, so `value` is what `toJSON` has returned, if there is one. */
@@ -137,17 +153,21 @@ function unfit(what: string): TypeError {
 }
 
 const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
+/** A number can only be rounded if it has an exponent or over 15 digits. Text in a string can match too. */
+const LONG_NUMBER = /(?<![\w".-])-?\d(?:[\d.]{15}|[\d.]*[eE])[\d.eE+-]*/g;
 
 /** Like `JSON.parse`, but a number that JavaScript would round, which another language can store, becomes a string. */
 export function parseExactly(text: string): unknown {
+  if ((text.match(LONG_NUMBER) ?? []).every(fits)) return JSON.parse(text);
   return JSON.parse(
     text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' || fits(token) ? token : `"${token}"`)),
   );
 }
 
 function fits(token: string): boolean {
-  const digitsOf = (number: string) => number.replace(/[eE].*|[-.]/g, "").replace(/^0+|(?<!0)0+$/g, "");
   const number = Number(token);
+  if (String(number) === token) return true;
+  const digitsOf = (text: string) => text.replace(/[eE].*|[-.]/g, "").replace(/^0+|(?<!0)0+$/g, "");
   // Some languages write a double with 17 digits, and not with as few as they can.
   const spellings = token.includes(".") ? [String(number), number.toPrecision(17)] : [String(number)];
   return spellings.map(digitsOf).includes(digitsOf(token));

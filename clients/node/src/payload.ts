@@ -4,7 +4,7 @@ import { isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { types } from "node:util";
 import { failure, messageOf } from "./errors.js";
-import { bytesOf, refuseLoss } from "./json.js";
+import { bytesOf, isPlain, refuseLoss } from "./json.js";
 
 /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
 const NOT_TEXT = Buffer.of(0xff);
@@ -64,7 +64,7 @@ function toJson(payload: unknown, writeBytes: (bytes: Buffer) => unknown): strin
   }
   try {
     if (typeof payload === "function") throw new TypeError("JSON cannot hold a function");
-    return JSON.stringify(payload, replace) ?? "null";
+    return JSON.stringify(payload, isPlain(payload) ? undefined : replace) ?? "null";
   } catch (error) {
     throw failure("invalid", `the payload is not valid: ${messageOf(error)}`, error);
   }

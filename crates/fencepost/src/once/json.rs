@@ -9,17 +9,20 @@
 
 mod canonical;
 mod check;
+mod readable;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use serde::{Serialize, de::DeserializeOwned, ser::Error as _};
 use serde_json::{
-    Error, Value,
+    Error,
     value::{RawValue, to_raw_value},
 };
 
+use crate::cell::MAX_CELL_BYTES;
 pub(super) use canonical::is_same;
 pub use canonical::payload_bytes;
+use readable::Readable;
 
 pub(super) type Json = Box<RawValue>;
 
@@ -29,7 +32,7 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Json, Error> {
         let json = to_raw_value(value)?;
         // Text can hold what many parsers refuse, such as `1e999` or half a surrogate pair. The brackets stand for the
         // two levels that the record adds.
-        serde_json::from_str::<Value>(&format!("[[{json}]]"))?;
+        serde_json::from_str::<Readable>(&format!("[[{json}]]"))?;
         Ok(json)
     })
 }
@@ -37,6 +40,9 @@ pub(super) fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Json, Error> {
 /// Also checks that later calls can read the value, and don't get `None` where it has a `Some`.
 pub(crate) fn encode_readable<T: Serialize + DeserializeOwned>(value: &T) -> Result<Json, Error> {
     let json = encode(value)?;
+    if json.get().len() > MAX_CELL_BYTES {
+        return Ok(json); // it will not be stored, so nobody reads it
+    }
     catch_panic(|| {
         let replayed: T = serde_json::from_str(json.get())?;
         if check::count_hidden_somes(&replayed)? < check::count_hidden_somes(value)? {

@@ -3,14 +3,14 @@
 //! Stores keep digests of this text, so it must never change. It is not RFC 8785, which rounds numbers to doubles, and
 //! so would take two large ids for the same payload.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io::Write};
 
 use fencepost_core::{
     error::{Error, ErrorKind, Operation},
     purpose::Purpose,
 };
 use serde::{Serialize, ser::Error as _};
-use serde_json::{Value, value::RawValue};
+use serde_json::value::RawValue;
 
 use crate::once::Once;
 
@@ -39,7 +39,7 @@ pub fn payload_bytes<T: Serialize + ?Sized>(payload: &T) -> Result<Option<Vec<u8
     let bytes = super::encode(payload).and_then(|json| match json.get() {
         "null" => Ok(None),
         text if text.starts_with('"') => Ok(Some(serde_json::from_str::<String>(text)?.into_bytes())),
-        _ => Ok(Some([&[NOT_TEXT], canonical(&json)?.as_bytes()].concat())),
+        _ => Ok(Some([vec![NOT_TEXT], canonical(&json)?].concat())),
     });
     bytes.map_err(|source| {
         let message = "the payload cannot be written as JSON";
@@ -53,36 +53,56 @@ pub(in crate::once) fn is_same(kept: &RawValue, result: &RawValue) -> bool {
     matches!((text_of(kept), text_of(result)), (Ok(kept), Ok(result)) if kept == result)
 }
 
-/// The recursion is bounded, because `json` has passed [`encode`](super::encode).
-fn canonical(json: &RawValue) -> serde_json::Result<String> {
-    let text = json.get();
-    Ok(match text.bytes().next() {
+fn canonical(json: &RawValue) -> serde_json::Result<Vec<u8>> {
+    let mut out = Vec::with_capacity(json.get().len());
+    write_value(json.get(), &mut out)?;
+    Ok(out)
+}
+
+/// The recursion is bounded, because `text` has passed [`encode`](super::encode).
+fn write_value(text: &str, out: &mut Vec<u8>) -> serde_json::Result<()> {
+    match text.bytes().next() {
         Some(b'{') => {
+            out.push(b'{');
             let members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
-            let member = |(key, value)| Ok(format!("{}:{}", Value::String(key), canonical(value)?));
-            format!("{{{}}}", members.into_iter().map(member).collect::<serde_json::Result<Vec<_>>>()?.join(","))
+            for (place, (key, value)) in members.into_iter().enumerate() {
+                out.extend((place > 0).then_some(b','));
+                serde_json::to_writer(&mut *out, &key)?;
+                out.push(b':');
+                write_value(value.get(), out)?;
+            }
+            out.push(b'}');
         }
         Some(b'[') => {
+            out.push(b'[');
             let items: Vec<&RawValue> = serde_json::from_str(text)?;
-            format!("[{}]", items.into_iter().map(canonical).collect::<serde_json::Result<Vec<_>>>()?.join(","))
+            for (place, item) in items.into_iter().enumerate() {
+                out.extend((place > 0).then_some(b','));
+                write_value(item.get(), out)?;
+            }
+            out.push(b']');
         }
-        Some(b'-' | b'0'..=b'9') => number(text)?,
-        _ => serde_json::from_str::<Value>(text)?.to_string(),
-    })
+        Some(b'-' | b'0'..=b'9') => write_number(text, out)?,
+        _ if text.contains('\\') => serde_json::to_writer(out, &serde_json::from_str::<String>(text)?)?,
+        _ => out.extend_from_slice(text.as_bytes()), // it has only one spelling
+    }
+    Ok(())
 }
 
 /// Writes a number as its significant digits and a power of ten, so that `12.50` and `1.25E1` both become `125e-1`.
-fn number(text: &str) -> serde_json::Result<String> {
+fn write_number(text: &str, out: &mut Vec<u8>) -> serde_json::Result<()> {
     let (sign, unsigned) = text.split_at(usize::from(text.starts_with('-')));
     let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let digits = [whole, fraction].concat();
     let significant = digits.trim_matches('0');
     if significant.is_empty() {
-        return Ok("0".to_owned());
+        out.push(b'0');
+        return Ok(());
     }
 
     let trailing_zeros = digits.len() - digits.trim_end_matches('0').len();
     let exponent: i32 = exponent.parse().map_err(serde_json::Error::custom)?;
-    Ok(format!("{sign}{significant}e{}", i64::from(exponent) + trailing_zeros as i64 - fraction.len() as i64))
+    let power = i64::from(exponent) + trailing_zeros as i64 - fraction.len() as i64;
+    write!(out, "{sign}{significant}e{power}").map_err(serde_json::Error::io)
 }

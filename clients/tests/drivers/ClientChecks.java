@@ -26,9 +26,12 @@ import java.nio.channels.spi.AbstractInterruptibleChannel;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.AbstractList;
+import java.util.AbstractSet;
 import java.util.ArrayList;
 import java.util.Collections;
+import java.util.Iterator;
 import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.Future;
@@ -376,6 +379,18 @@ final class ClientChecks {
             }
         };
         List<Integer> zeros = Collections.nCopies(Integer.MAX_VALUE, 0);
+        Set<String> names = new AbstractSet<>() {
+            @Override
+            public Iterator<String> iterator() {
+                return endless.iterator();
+            }
+
+            @Override
+            public int size() {
+                return endless.size();
+            }
+        };
+        Set<String> view = Collections.unmodifiableSet(names); // the client has to sort such a set
         String huge = "x".repeat(40_000_000);
         assertAll(
                 () -> assertRefused("invalid", () -> locks.several(endless, FOREVER)),
@@ -386,6 +401,7 @@ final class ClientChecks {
                 () -> assertRefused("invalid", () -> TransactionLock.of(huge)),
                 () -> assertRefused("too-large", () -> locks.campaign("a", huge, FOREVER)),
                 () -> assertRefused("too-large", () -> locks.once("a", int.class, FOREVER.payload(huge), key -> 1)),
+                () -> assertRefused("too-large", () -> locks.once("a", int.class, FOREVER.payload(view), key -> 1)),
                 () -> assertRefused("too-large", () -> locks.once("a", int.class, FOREVER.payload(zeros), key -> 1)));
 
         // Bytes have no limit, because the client sends their digest.

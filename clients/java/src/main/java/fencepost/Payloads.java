@@ -26,14 +26,15 @@ final class Payloads {
     /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
     private static final byte NOT_TEXT = (byte) 0xff;
 
+    private final Gson unsorted;
     private final Gson forService;
     private final Gson forTable;
 
     /** Null values are always written, as in the other languages. */
     Payloads(Gson gson) {
-        Gson base = gson.newBuilder().serializeNulls().registerTypeAdapterFactory(new TimeAdapters()).create();
-        forService = base.newBuilder().registerTypeAdapterFactory(SortedSets.WHERE_ORDER_VARIES).create();
-        forTable = base.newBuilder().registerTypeAdapterFactory(SortedSets.ALL).create();
+        unsorted = gson.newBuilder().serializeNulls().registerTypeAdapterFactory(new TimeAdapters()).create();
+        forService = unsorted.newBuilder().registerTypeAdapterFactory(SortedSets.WHERE_ORDER_VARIES).create();
+        forTable = unsorted.newBuilder().registerTypeAdapterFactory(SortedSets.ALL).create();
     }
 
     /** Returns the payload of {@code once}. */
@@ -59,12 +60,12 @@ final class Payloads {
         return digest;
     }
 
-    /** A tree of JSON takes many times the memory of its text, so this first measures the text. */
+    /** A tree of JSON takes many times the memory of its text, so this first measures the text, unsorted. */
     private void refuseHuge(Object payload) {
         // Gson escapes more than a request does, with up to six characters for one.
         LimitedText text = new LimitedText(6 * Transport.MAX_BODY_BYTES);
         try {
-            forService.toJson(payload, payload.getClass(), new JsonWriter(text));
+            unsorted.toJson(payload, payload.getClass(), new JsonWriter(text));
         } catch (RuntimeException | StackOverflowError error) { // `write` reports the other mistakes
             if (error instanceof FencepostException) {
                 throw Transport.tooLarge(Transport.MAX_BODY_BYTES);

@@ -70,7 +70,7 @@ export function isPlain(value: unknown, depth = 0): boolean {
   const prototype = Object.getPrototypeOf(value);
   if (prototype === Date.prototype) return Number.isFinite(Number(value)) && !Object.hasOwn(value, "toJSON");
   const isLiteral = prototype === Object.prototype || prototype === Array.prototype;
-  if (!isLiteral || Object(value).toJSON || whatHasNotRun(value)) return false;
+  if (!isLiteral || types.isProxy(value) || "toJSON" in value) return false;
   return Object.values(value).every((member) => isPlain(member, depth + 1));
 }
 

@@ -55,7 +55,7 @@ export function isLateGrant(error: unknown): boolean {
   return error instanceof UnavailableError && error.cause instanceof LeaseLostError;
 }
 
-/** One call's requests. It can outlast the call, whose promise `onStop` rejects. */
+/** Sends the requests of one call. `onStop` rejects the call at once, but the wait goes on to release a late grant. */
 class Wait<T> implements Activity {
   readonly #acquisition: Acquisition<T>;
   readonly #reject: (reason: unknown) => void;
@@ -65,10 +65,10 @@ class Wait<T> implements Activity {
   /** When the latest request began, and how long it could wait. */
   #askedAt: number;
   #leftMs: number;
-  /** It ends the wait even in a test that has stopped the clocks. */
+  /** The sum of the pauses between requests. It ends the wait even in a test that has stopped the clocks. */
   #pausedMs = 0;
   #wasQueued = false;
-  /** These two count since the call was last queued. */
+  /** How many requests have failed, and how often the call has paused, since it was last queued. */
   #failures = 0;
   #pauses = 0;
 

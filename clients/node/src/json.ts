@@ -58,10 +58,10 @@ export function resultToJson(result: unknown): string {
   return JSON.stringify(result, isPlain(result) ? undefined : keepData) ?? "null";
 }
 
-/** A cycle reaches this depth, and is then left to `JSON.stringify`. */
+/** `isPlain` gives up at this depth, so that it ends on a cycle, which `JSON.stringify` then reports. */
 const MAX_PLAIN_DEPTH = 64;
 
-/** Whether a value has nothing to convert or refuse. It then needs no replacer, which is several times faster. */
+/** Whether a value has nothing to convert or refuse. `JSON.stringify` is several times faster without a replacer. */
 export function isPlain(value: unknown, depth = 0): boolean {
   if (typeof value === "number") return Number.isFinite(value);
   if (typeof value === "string" || typeof value === "boolean" || value === null || value === undefined) return true;

@@ -14,7 +14,10 @@ const WRITTEN_AT_ONCE = 64 * 1024;
  * all would move as one batch, and this process, the service and the store would take turns.
  */
 const MIN_BATCH = 4;
-/** A write that nobody waits for gets this long. It keeps the process alive despite `unref`, until its socket closes. */
+/**
+ * A pending write keeps the process alive despite `unref`. So if no caller waits for a reply, the client closes the
+ * socket when a write is still pending after this time.
+ */
 const LAST_WRITE_MS = 1000;
 /** The first line of a reply is an id, a status and the body's length. */
 const MAX_HEAD_BYTES = 64;

@@ -25,7 +25,7 @@ export interface Release {
   endpoint: Endpoint;
   operation: ReleaseOperation;
   fields: object;
-  /** It has stopped, and only tells how long the lease lasts. */
+  /** The lease's watchdog, which no longer renews it, but still knows how long it lasts. */
   watchdog: Watch;
   isLost: boolean;
 }

@@ -12,7 +12,7 @@ import type { Part } from "./watchdog-group.js";
 
 /** As in the other languages. */
 export const MAX_NAMES = 1000;
-/** The store may not answer in less, and a busy lock would look like an outage. The client then tries once instead. */
+/** With less time left, the client tries once, since so short a wait can make a busy lock look like an outage. */
 const MIN_WAIT_MS = 250;
 /** How long a failed call with a wait timeout waits for the release of the locks that it has got, as in the service. */
 const RELEASE_WITHIN_MS = 300;

@@ -18,7 +18,7 @@ final class LimitedText extends Writer {
         this.limit = limit;
     }
 
-    /** Returns the same text as {@code toString}, if it has at most {@code limit} characters. */
+    /** Returns the same text as {@code json.toString()}, but throws if it has more than {@code limit} characters. */
     static String of(JsonElement json, int limit) {
         LimitedText text = new LimitedText(limit);
         JsonWriter out = new JsonWriter(text);
@@ -30,7 +30,7 @@ final class LimitedText extends Writer {
         return text.toString();
     }
 
-    /** Only an instance of {@code Gson} does this for a writer, and creating one would delay the first lock. */
+    /** Does the work of {@code Gson.toJson}, because creating a {@code Gson} would delay the first lock. */
     private static void write(JsonElement json, JsonWriter out) throws IOException {
         if (json instanceof JsonObject members) {
             out.beginObject();

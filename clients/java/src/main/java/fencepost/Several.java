@@ -132,7 +132,7 @@ public final class Several implements AutoCloseable {
      */
     private void takeAll(Fencepost locks, Options each) throws InterruptedException {
         Stopwatch began = new Stopwatch();
-        if (names.size() == 1 || !options.isExclusive()) { // the service takes no others together
+        if (names.size() == 1 || !options.isExclusive()) { // the service takes only exclusive locks together
             takeOneByOne(locks, each, began);
             return;
         }
@@ -193,7 +193,7 @@ public final class Several implements AutoCloseable {
         return firstLoss.get();
     }
 
-    /** The releases that take longer go on in the background. */
+    /** Releases the locks, but waits at most {@code limitMs}. Slower releases go on in the background. */
     private void endWithin(long limitMs) {
         stopReporting();
         CountDownLatch pending = beginReleases(new AtomicReference<>());
@@ -208,7 +208,7 @@ public final class Several implements AutoCloseable {
     /** Returns a latch that opens when all the releases have ended. */
     private CountDownLatch beginReleases(AtomicReference<LeaseLostException> firstLoss) {
         CountDownLatch pending = new CountDownLatch(leases.size());
-        ReleaseQueue queue = new ReleaseQueue(); // in the client's, the repeats of failed releases may be waiting
+        ReleaseQueue queue = new ReleaseQueue(); // not the client's queue, where repeats of failed releases may wait
         for (Lease lease : leases) {
             if (!lease.stop()) {
                 pending.countDown();

@@ -53,6 +53,8 @@ use crate::{
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) store: Arc<dyn Store>,
+    /// The store below [`Paced`], for the reads that a renewal itself needs.
+    pub(crate) unpaced_store: Arc<dyn Store>,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) home: Arc<Home>,
     pub(crate) watchdog: Watchdog,
@@ -97,6 +99,7 @@ impl Client {
         })?;
 
         let home = Arc::new(Home::here());
+        let unpaced_store = store.clone();
         let store = Paced::around(store, &clock, &home);
         let late_claims = LateClaims::new(store, clock.clone(), runtime.clone());
         let store: Arc<dyn Store> = late_claims.clone();
@@ -114,6 +117,7 @@ impl Client {
             // Where leases do not expire, the store itself frees the lock of a dead process.
             outlives_process: AtomicBool::new(!store.capabilities().expires),
             store,
+            unpaced_store,
             clock,
             watchdog,
             cleaner,

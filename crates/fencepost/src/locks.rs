@@ -11,7 +11,7 @@ use std::{
 
 use fencepost_core::{
     capabilities::{Capabilities, FenceSource},
-    claim::{Holding, Mode},
+    claim::{Holding, LockState, Mode},
     clock::Clock,
     error::{Error, ErrorKind, Operation},
     listing::PageRequest,
@@ -295,6 +295,12 @@ impl<P: Purpose> Locks<P> {
     /// Returns the underlying store, which you need for administrative tasks such as listing or breaking locks.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.client.store
+    }
+
+    /// Reads a lock without waiting behind the client's other reads, because a renewal depends on it (R1).
+    #[doc(hidden)] // for the service
+    pub async fn inspect_for_renewal(&self, name: &LockName) -> Result<Vec<LockState>, Error> {
+        self.client.unpaced_store.inspect(Some(name)).await
     }
 
     /// Returns the clock that this client uses for lease deadlines.

@@ -220,7 +220,7 @@ impl Round<'_> {
         let holders = if let [(_, holding)] = leases {
             Vec::from_iter(store.holder(name, &holding.owner).await?)
         } else {
-            let states = store.inspect(Some(name)).await?;
+            let states = self.app.locks.inspect_for_renewal(name).await?;
             store.expect_primary().await?;
             states.into_iter().flat_map(|state| state.holders).collect()
         };

@@ -23,6 +23,7 @@ mod proxies;
 mod records;
 mod replicas;
 mod revocation;
+mod slow_reads;
 mod stores;
 mod ticks;
 mod transport;

@@ -47,6 +47,9 @@ impl Outage {
 
     /// Decides whether the wait goes on after `error`, and logs why. The caller ends a wait that has a limit.
     pub(crate) fn tolerate(&mut self, error: &Error, wait: Wait, now: Moment, last_warning: &LastWarning) -> bool {
+        if error.is_crowded() {
+            self.first_failure = None; // the store has answered
+        }
         let has_time = match wait {
             Wait::Once => false,
             Wait::AtMost(_) => true,
@@ -162,6 +165,20 @@ mod tests {
         assert!(tries < 120, "{tries}");
         assert_eq!((seconds, &*message), (600, "the cause"));
         assert!(fail(wait, Duration::ZERO, error).0 > 500);
+    }
+
+    #[test]
+    fn c2_a_wait_without_a_limit_outlasts_a_crowd_but_not_an_outage_after_it() {
+        let clock = ManualClock::new();
+        let unavailable = || Error::new(ErrorKind::Unavailable, Operation::Claim, "the cause").not_applied();
+        let mut outage = Outage::since(clock.now());
+        let mut tolerates_later = |error: Error| {
+            clock.advance(OUTAGE_TIMEOUT * 2 / 3);
+            outage.tolerate(&error, Wait::Forever, clock.now(), &LastWarning::default())
+        };
+        assert!((0..5).all(|_| tolerates_later(unavailable().crowded())));
+        assert!(tolerates_later(unavailable()));
+        assert!(!tolerates_later(unavailable()));
     }
 
     #[test]

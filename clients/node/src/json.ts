@@ -58,20 +58,33 @@ export function resultToJson(result: unknown): string {
   return JSON.stringify(result, isPlain(result) ? undefined : keepData) ?? "null";
 }
 
-/** `isPlain` gives up at this depth, so that it ends on a cycle, which `JSON.stringify` then reports. */
-const MAX_PLAIN_DEPTH = 64;
+/** No larger value fits a request. A cycle reaches this size too, and is then left to `JSON.stringify`. */
+const MAX_PLAIN_SIZE = 256 * 1024;
 
 /** Whether a value has nothing to convert or refuse. `JSON.stringify` is several times faster without a replacer. */
-export function isPlain(value: unknown, depth = 0): boolean {
-  if (typeof value === "number") return Number.isFinite(value);
-  if (typeof value === "string" || typeof value === "boolean" || value === null || value === undefined) return true;
-  if (typeof value !== "object" || depth === MAX_PLAIN_DEPTH) return false;
+export function isPlain(value: unknown): boolean {
+  const parts = [value];
+  let size = 0;
+  for (const part of parts) {
+    const members = plainMembersOf(part);
+    if (!members) return false;
+    size += typeof part === "string" ? part.length : members.length;
+    if (size > MAX_PLAIN_SIZE) return false;
+    for (const member of members) parts.push(member);
+  }
+  return true;
+}
+
+/** Returns nothing unless `value` is a literal, an array, a valid date, or a primitive that JSON can hold. */
+function plainMembersOf(value: unknown): readonly unknown[] | undefined {
+  if (typeof value === "string" || typeof value === "boolean" || value === null || value === undefined) return [];
+  if (typeof value !== "object") return Number.isFinite(value) ? [] : undefined;
+  if (types.isProxy(value) || Object.hasOwn(value, "toJSON")) return undefined;
 
   const prototype = Object.getPrototypeOf(value);
-  if (prototype === Date.prototype) return Number.isFinite(Number(value)) && !Object.hasOwn(value, "toJSON");
-  const isLiteral = prototype === Object.prototype || prototype === Array.prototype;
-  if (!isLiteral || types.isProxy(value) || "toJSON" in value) return false;
-  return Object.values(value).every((member) => isPlain(member, depth + 1));
+  if (prototype === Date.prototype) return Number.isFinite(Number(value)) ? [] : undefined;
+  if (prototype === Array.prototype) return value as unknown[];
+  return prototype === Object.prototype ? Object.values(value) : undefined;
 }
 
 /** Converts what the row of an ORM can have. It is a replacer, so `value` is what `toJSON` has returned, if there is one. */

@@ -21,7 +21,7 @@ export async function runOnce<T>(
   work: Work<Lease, T>,
 ): Promise<Jsonified<T>> {
   // The work may change the payload's object, and a late result needs it as it was.
-  const options = { ...given, payload: payloadJson(given.payload) };
+  const options = { ...given, payload: checkedPayload(given.payload) };
   const around = inTransaction === true ? [] : EnclosingWork.running();
   if (around.length > 0) await EnclosingWork.refuseOnce(around, options.signal);
 
@@ -45,6 +45,15 @@ export async function runOnce<T>(
   return begun
     .run(async () => begun.keep<T>(await holder(undefined).catch(noteError), terms))
     .catch((error) => (error === errorOfWork ? Promise.reject(error) : throwWithHttpStatus(error)));
+}
+
+/** A payload that is too large is the fault of the program's own client, so its refusal has an `httpStatus`. */
+function checkedPayload(payload: unknown): unknown {
+  try {
+    return payloadJson(payload);
+  } catch (error) {
+    return throwWithHttpStatus(error);
+  }
 }
 
 /** Returns the lease for the work, or else the reply with its result. */

@@ -3,13 +3,15 @@
 import { isUtf8 } from "node:buffer";
 import { createHash } from "node:crypto";
 import { types } from "node:util";
-import { failure, messageOf } from "./errors.js";
+import { failure, hasCode, messageOf } from "./errors.js";
 import { bytesOf, isPlain, refuseLoss } from "./json.js";
 
 /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
 const NOT_TEXT = Buffer.of(0xff);
 /** A request takes 260 KiB. */
 const MAX_JSON_BYTES = 259 * 1024;
+/** With more values and characters than this, a payload cannot fit a request, even once its bytes are shortened. */
+const MAX_SIZE = 3 * MAX_JSON_BYTES;
 
 /**
  * Returns what `once` sends to the service, which takes only JSON. Hosts of 0.2.0 send a `Buffer` as a list of numbers,
@@ -18,14 +20,14 @@ const MAX_JSON_BYTES = 259 * 1024;
 export function payloadJson(payload: unknown): unknown {
   if (payload === undefined) return undefined;
   let count = 0;
-  const listed = toJson(payload, (bytes) => {
+  const listed = toJson(payload, MAX_SIZE, (bytes) => {
     count += bytes.length;
     return count > MAX_JSON_BYTES ? null : bytes.toJSON();
   });
   if (count === 0 || (count <= MAX_JSON_BYTES && Buffer.byteLength(listed) <= MAX_JSON_BYTES))
     return JSON.parse(listed);
   const digest = (bytes: Buffer) => ({ type: "Buffer", sha256: createHash("sha256").update(bytes).digest("hex") });
-  return asText(payload) ?? JSON.parse(toJson(payload, digest));
+  return asText(payload) ?? JSON.parse(toJson(payload, MAX_SIZE, digest));
 }
 
 /** A string counts as its bytes, but the service knows only the form that the first call has sent. Returns the other one. */
@@ -37,7 +39,7 @@ export function otherForm(payload: unknown): unknown {
 export function payloadBytes(payload: unknown): Buffer | undefined {
   const bytes = bytesOf(payload);
   if (bytes) return bytes;
-  const value = JSON.parse(toJson(payload, (each) => each.toJSON()));
+  const value = JSON.parse(toJson(payload, Infinity, (each) => each.toJSON()));
   if (value === null) return undefined;
   if (typeof value !== "string") return Buffer.concat([NOT_TEXT, Buffer.from(canonical(value))]);
   if (value.isWellFormed()) return Buffer.from(value);
@@ -50,13 +52,19 @@ function asText(payload: unknown): string | undefined {
 }
 
 /** Refuses what JSON would empty, since two such payloads would count as the same. A set becomes a sorted list. */
-function toJson(payload: unknown, writeBytes: (bytes: Buffer) => unknown): string {
+function toJson(payload: unknown, maxSize: number, writeBytes: (bytes: Buffer) => unknown): string {
+  let size = 0;
   function replace(this: Record<string, unknown>, key: string, value: unknown): unknown {
+    // Converting a huge payload whole would block the event loop, and so cost the process its leases.
+    if (value !== undefined) size += typeof value === "string" ? value.length : 1;
+    if (size > maxSize) throw failure("too-large", "the payload takes more than 260 KiB as JSON; pass a hash of it");
     if (typeof this[key] !== "object" && typeof value !== "object") return refuseLoss(value, value);
     const bytes = bytesOf(this[key]);
     if (bytes) return writeBytes(bytes);
     if (!types.isSet(value)) return refuseLoss(value, this[key]);
+    const sizeBefore = size;
     const items: unknown[] = JSON.parse(JSON.stringify([...value], replace));
+    size = sizeBefore; // the sorted list comes through here again
     const sorted = items
       .map((item) => ({ item, text: canonical(item) }))
       .sort((one, other) => byBytes(one.text, other.text));
@@ -66,6 +74,7 @@ function toJson(payload: unknown, writeBytes: (bytes: Buffer) => unknown): strin
     if (typeof payload === "function") throw new TypeError("JSON cannot hold a function");
     return JSON.stringify(payload, isPlain(payload) ? undefined : replace) ?? "null";
   } catch (error) {
+    if (hasCode(error, "too-large")) throw error;
     throw failure("invalid", `the payload is not valid: ${messageOf(error)}`, error);
   }
 }

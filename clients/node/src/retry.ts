@@ -26,7 +26,7 @@ export interface Failure {
 }
 
 /** What the call knows at that moment. */
-export interface Wait {
+export interface WaitState {
   hasTimeout: boolean;
   hasTimeLeft: boolean;
   /** Whether the wait timeout is zero, which gives each service one attempt. */
@@ -39,7 +39,7 @@ export interface Wait {
   hasFoundService: boolean;
 }
 
-export function decideRetry(failure: Failure, wait: Wait): Retry {
+export function decideRetry(failure: Failure, wait: WaitState): Retry {
   const mayRejoin = failure.hasWaited && wait.hasTimeLeft;
   if (failure.code === "busy") return mayRejoin && failure.hadLongestWait ? "rejoin" : "give_up";
   if (failure.code === "outdated") return wait.hasUntriedService ? "next_service" : "give_up";

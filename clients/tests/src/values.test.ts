@@ -54,6 +54,27 @@ describe("values in Node", { timeout: 180_000 }, () => {
     }
   });
 
+  it("values: once refuses a huge payload before it has read all of it, and a cycle after one round", async () => {
+    let reads = 0;
+    const row = {
+      get id() {
+        return reads++;
+      },
+    };
+    const rows = Array<object>(2_000_000).fill(row);
+    for (const payload of [rows, new Set([rows])]) {
+      reads = 0;
+      await assert.rejects(locks.once("a", { payload }, String), { code: "too-large", httpStatus: 413 });
+      assert(reads < rows.length, `${reads} reads`);
+    }
+
+    const cycle = { rows: rows.slice(0, 50_000), self: {} };
+    cycle.self = cycle;
+    reads = 0;
+    await assert.rejects(locks.once("a", { payload: cycle }, String), { code: "invalid", message: /circular/ });
+    assert(reads < 10 * cycle.rows.length, `${reads} reads`);
+  });
+
   it("values: once gives every caller the same data, in the order of its keys", async () => {
     const numbers = [2 ** 60, 0.1 + 0.2, 1e21, -5e-324, 2 ** -44, 0];
     const result = { z: new Date(0), row: new Account(), numbers, text: '"\\1.00000000000000000001', none: undefined };

@@ -160,6 +160,14 @@ final class ResultChecks {
         assertEquals("not-kept", codeOf("b", Options.waitForever()));
     }
 
+    @Test
+    void numberOfAnotherType() throws InterruptedException {
+        locks.once("wide", Long.class, NOW, lease -> (1L << 32) + 1);
+        locks.once("fraction", Double.class, NOW, lease -> 12.99);
+        assertThrows(FencepostException.class, () -> locks.once("wide", Integer.class, NOW, lease -> 0));
+        assertThrows(FencepostException.class, () -> locks.once("fraction", Long.class, NOW, lease -> 0L));
+    }
+
     /** The order of these sets differs between JVMs, so only a sorted list can show that they are stable. */
     @Test
     void stablePayloads() throws InterruptedException {

@@ -55,9 +55,10 @@ final class GsonResults implements JsonCodec.Library {
         return gson.toJsonTree(List.of(value), list).getAsJsonArray().get(0);
     }
 
+    /** From a tree, Gson would cut a number down to its field's type, whereas from text it refuses that. */
     @Override
     public Object read(JsonElement json, Type type) {
-        return gson.fromJson(json, type);
+        return gson.fromJson(json.toString(), type);
     }
 
     /** Reads a number whose type is not declared as a Long or a Double, or as a BigDecimal if those would change it. */

@@ -55,7 +55,7 @@ def encode(value: object, convert: Callable[[object], object] | None = None) -> 
     try:
         text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"), default=convert)
         text.encode()  # fails for half a surrogate pair
-    except (TypeError, ValueError) as problem:
+    except (TypeError, ValueError, RecursionError) as problem:
         raise Invalid(f"the value cannot be stored as JSON: {problem}") from None
     return text
 

@@ -193,7 +193,10 @@ def test_sets_and_bytes_are_stable_payloads(once: Call) -> None:
 
 
 def test_a_payload_is_bytes_or_json(once: Call) -> None:
-    for payload in ({object()}, object(), [float("nan")]):
+    deep: list = []
+    for _ in range(200_000):
+        deep = [deep]
+    for payload in ({object()}, object(), [float("nan")], deep):
         with pytest.raises(fencepost.Invalid, match="JSON"):
             once("a", lambda: 2, payload=payload)
     for same in ("a", b"a", bytearray(b"a"), memoryview(b"a")):

@@ -134,7 +134,10 @@ fn no_answer(limit: Duration) -> Error {
 mod tests {
     use std::{cell::Cell, pin::pin};
 
-    use fencepost_core::clock::ManualClock;
+    use fencepost_core::{
+        clock::ManualClock,
+        failure::{Cause, Failure},
+    };
     use futures_util::FutureExt;
 
     use super::*;
@@ -167,16 +170,28 @@ mod tests {
         assert!(fail(wait, Duration::ZERO, error).0 > 500);
     }
 
+    #[derive(Default)]
+    struct Crowd;
+
+    impl Cause for Crowd {
+        const STORE: &'static str = "a store";
+
+        fn is_crowded(&self) -> bool {
+            true
+        }
+    }
+
     #[test]
     fn c2_a_wait_without_a_limit_outlasts_a_crowd_but_not_an_outage_after_it() {
         let clock = ManualClock::new();
         let unavailable = || Error::new(ErrorKind::Unavailable, Operation::Claim, "the cause").not_applied();
+        let crowded = || Failure::<Crowd>::unavailable("a crowd").error(Operation::Claim, None);
         let mut outage = Outage::since(clock.now());
         let mut tolerates_later = |error: Error| {
             clock.advance(OUTAGE_TIMEOUT * 2 / 3);
             outage.tolerate(&error, Wait::Forever, clock.now(), &LastWarning::default())
         };
-        assert!((0..5).all(|_| tolerates_later(unavailable().crowded())));
+        assert!((0..5).all(|_| tolerates_later(crowded())));
         assert!(tolerates_later(unavailable()));
         assert!(!tolerates_later(unavailable()));
     }

@@ -193,7 +193,7 @@ def test_sets_and_bytes_are_stable_payloads(once: Call) -> None:
 
 
 def test_a_payload_is_bytes_or_json(once: Call) -> None:
-    deep: list = []
+    deep: list[object] = []
     for _ in range(200_000):
         deep = [deep]
     for payload in ({object()}, object(), [float("nan")], deep):

@@ -233,6 +233,7 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     "ResultChecks.ownAdapters": "once prefers the adapters of the program's own Gson",
     "ResultChecks.refusedTypes": "once refuses a type that a retry could not get, before the work",
     "ResultChecks.workThatHasNotRun": "work that has not run yet is neither stored as done nor released as finished",
+    "ResultChecks.numberOfAnotherType": "a retry of once refuses a number that its type cannot hold",
     "ResultChecks.stablePayloads": "sets and bytes are stable payloads of once",
     "ResultChecks.payloadsOfOlderHosts": "a payload of once that matched on 0.2.0 still does, in both directions",
     "LateWorkChecks.stalls": "once keeps the result of work that has stalled, unless another came first",

@@ -31,7 +31,6 @@ const TOMBSTONES: &str = "SELECT table_name FROM information_schema.tables \
 ///
 /// # Cancel safety
 /// This call is cancel safe, because it only reads the catalog.
-/// Checks each strict table of the database at `url`.
 pub async fn check_strict_tables(url: StoreUrl) -> Result<Vec<TableCheck>, Error> {
     let connection = Connection::new(&MysqlConfig::from_url(url.clone())?, BootClock::shared())?;
     check_all(&connection).await.map_err(|failure| url.redact(failure.error(Operation::Inspect, None)))

@@ -30,7 +30,6 @@ use crate::{
 ///
 /// # Cancel safety
 /// This call is cancel safe, because it only reads the catalog.
-/// Checks each strict table of the database at `url`.
 pub async fn check_strict_tables(url: StoreUrl) -> Result<Vec<TableCheck>, Error> {
     let connection = Connection::new(&PostgresConfig::from_url(url.clone())?, BootClock::shared())?;
     let checked = async {

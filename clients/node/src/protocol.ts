@@ -11,9 +11,9 @@ export function withProtocol(path: string): string {
   return `${path}${path.includes("?") ? "&" : "?"}${PARAMETER}=2`;
 }
 
-/** Whether the problem means that the service doesn't know this client's protocol, or its newer field `queue`. */
+/** Whether the problem means that the service doesn't know this client's protocol. */
 export function isFromOlderService(problem: Record<string, unknown>): boolean {
-  return problem.type === "/problems/invalid" && (problem.field === PARAMETER || problem.field === "queue");
+  return problem.type === "/problems/invalid" && problem.field === PARAMETER;
 }
 
 export function outdated({ name }: Service): FencepostError {

@@ -24,7 +24,7 @@ interface HeldKey {
 
 /**
  * Stores `value`, or else that the work is done. Returns what the worker gets, which is another worker's result if that
- * came first. Throws only if the lease was lost, and the service takes no late result.
+ * came first. Throws only if the lease was lost, and the key now has another payload.
  */
 export async function storeResult<T>(key: HeldKey, value: T): Promise<Jsonified<T>> {
   let result = value as Jsonified<T>;
@@ -70,8 +70,7 @@ async function keep(key: HeldKey, fields: object): Promise<Reply | undefined> {
     key.onLoss(error as FencepostError);
   }
   return await send(key, "keep-late", { ...key.terms, ...fields }).catch((error) => {
-    // A service of 0.2.0 doesn't know the operation.
-    if (!hasCode(error, "other-payload", "not-found")) throw error;
+    if (!hasCode(error, "other-payload")) throw error;
     const problem = `the lease of ${key.endpoint.name} is lost, and its work is done, but the result was not stored`;
     throw failure("lost", `${problem}: ${messageOf(error)}`, error);
   });

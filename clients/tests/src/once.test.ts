@@ -15,7 +15,6 @@ import { DataSource, EntitySchema } from "typeorm";
 import { PrismaClient } from "../drivers/generated/prisma/client.js";
 import { orders, type Shop } from "../drivers/manual-fenced.js";
 import { withUserFirst } from "./libraries.js";
-import { relay } from "./relay.js";
 import { ask, Servers } from "./servers.js";
 import { ADD_ONE, ORDER, openShop, warningsOf } from "./shop.js";
 
@@ -105,18 +104,14 @@ describe("once in Node", { timeout: 600_000 }, () => {
     assert.equal(await locks.once(`${seeing.length}`, () => "expired"), "expired");
   });
 
-  it("node: a late result is a loss if the service is older, or the key now has another payload", async (test) => {
+  it("node: a late result is a loss if the key now has another payload", async (test) => {
     const service = await new Servers(test).service("memory:late");
-    const hide = (request: string) => request.replace("/keep-late?", "/keep-none?");
-    const older = await relay(test, service, (_, reply, socket) => socket.write(reply), hide);
-    for (const [key, { url }] of Object.entries({ older, other: service })) {
-      await using locks = new Fencepost(url, { token: service.token });
-      const late = locks.once(key, { payload: 1 }, async () => {
-        await ask(service, "/break", `once/${key}`, {});
-        await locks.once(key, { payload: key === "older" ? 1 : 2, waitMs: 0 }, () => "first");
-      });
-      await assert.rejects(late, { name: "LeaseLostError", httpStatus: 503 });
-    }
+    await using locks = new Fencepost(service.url, { token: service.token });
+    const late = locks.once("a", { payload: 1 }, async () => {
+      await ask(service, "/break", "once/a", {});
+      await locks.once("a", { payload: 2, waitMs: 0 }, () => "first");
+    });
+    await assert.rejects(late, { name: "LeaseLostError", httpStatus: 503 });
   });
 
   it("node: an Observable runs to its end under the lock, and only once", async () => {

@@ -32,23 +32,6 @@ export const OUTDATED: Cases = {
     assert.equal(requests(), 1);
   },
 
-  async "several locks are taken one by one at a service without the field queue"({ client, servers, service }) {
-    let refusals = 0;
-    const target = await relay(
-      servers.test,
-      service,
-      (_request, reply, socket) => {
-        if (reply.includes("QUEUE")) refusals++;
-        socket.write(reply.toString().replaceAll("QUEUE", "queue"));
-      },
-      (request) => request.replace('"queue"', '"QUEUE"'),
-    );
-    const call = client.start("several", target, "a b", { waitMs: 30_000 });
-    await call.expect("held");
-    await call.finish();
-    assert.equal(refusals, 1);
-  },
-
   async "a job reports a rollback of its service, and goes on after the upgrade"(world) {
     const { target, state } = await older(world);
     using client = new Driver(world.client.language);

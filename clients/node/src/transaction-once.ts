@@ -1,16 +1,16 @@
 // Work that runs once, inside the user's own PostgreSQL transaction. All languages send the statements of
 // crates/patterns/src/requests, so they share their keys.
 
-import { createHash, randomBytes } from "node:crypto";
+import { randomBytes } from "node:crypto";
 import { firstRow, type LockTarget, outsideTransaction } from "./adapter.js";
 import { BusyError, type FencepostError, failure, messageOf, warn } from "./errors.js";
+import { fingerprintOf } from "./fingerprint.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
 import { type Jsonified, parseExactly, resultToJson } from "./json.js";
 import { lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { Loan } from "./loan.js";
 import { missingTable, type OnceTableOptions, quotedTable } from "./once-table.js";
 import { settingsOf, toSpan } from "./options.js";
-import { payloadBytes } from "./payload.js";
 import { NOT_KEPT } from "./result.js";
 import { type Enclose, inTurn } from "./savepoint-turns.js";
 import { findServerError } from "./server-errors.js";
@@ -24,7 +24,8 @@ import { type Work, workOf } from "./work.js";
 export interface TransactionOnceOptions extends OnceTableOptions {
   /**
    * The contents of the request, as a string, bytes or any JSON value. If the key comes back with another payload, the
-   * call fails with the code `other-payload` instead of returning another request's result.
+   * call fails with the code `other-payload` instead of returning another request's result. A string or bytes
+   * can have any size. Another value can take up to 16 MiB as JSON, where each byte of a `Buffer` takes up to four.
    */
   payload?: unknown;
   /** How long to wait while another transaction does the work. With 0, the call doesn't wait, and by default it has no limit. */
@@ -112,12 +113,15 @@ class OnceCall {
     if (waitMs !== Infinity) toSpan(waitMs);
     if (!(keepForMs >= KEEP_FOR_MS.min && keepForMs <= KEEP_FOR_MS.max))
       throw failure("invalid", `keepForMs must be between 10 ms and 365 days, but the call got ${keepForMs}`);
-    const payload = payloadBytes(options.payload);
     this.#key = key;
     this.#options = options;
     this.#work = work;
     this.#table = quotedTable(options);
-    this.#fingerprint = payload && createHash("sha256").update(payload).digest();
+    try {
+      this.#fingerprint = fingerprintOf(options.payload);
+    } catch (error) {
+      throwWithHttpStatus(error);
+    }
     this.#keepForMs = keepForMs;
   }
 

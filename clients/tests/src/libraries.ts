@@ -11,6 +11,7 @@ import { PostgresJSDialect } from "kysely-postgres-js";
 import pg from "pg";
 import pgPromise from "pg-promise";
 import postgres from "postgres";
+import postgres3 from "postgres-3";
 import { Sequelize, Transaction } from "sequelize";
 import { DataSource } from "typeorm";
 import { PrismaClient } from "../drivers/generated/prisma/client.js";
@@ -33,6 +34,8 @@ interface Parts {
   close(): Promise<unknown>;
 }
 
+type Connect = (url: string, settings: Settings) => Parts | Promise<Parts>;
+
 /** A client of the releases of `pg` that don't tell whether a transaction is open. */
 class OlderClient extends pg.Client {}
 Object.defineProperty(OlderClient.prototype, "getTransactionStatus", { value: undefined });
@@ -46,12 +49,7 @@ const LIBRARIES = {
     const send = async (handle: unknown, text: string) => (await (handle as typeof db).execute(text)).rows;
     return { db, send, transaction: (body) => db.transaction(body), close: () => pool.end() };
   },
-  "Drizzle on postgres.js"(url, settings) {
-    const sql = sqlOf(url, settings);
-    const db = drizzleOnPostgresJs(sql);
-    const send = async (handle: unknown, text: string) => [...(await (handle as typeof db).execute(text))];
-    return { db, send, transaction: (body) => db.transaction(body), close: () => sql.end({ timeout: 0 }) };
-  },
+  "Drizzle on postgres.js": (url, settings) => onDrizzle(sqlOf(url, settings)),
   Kysely: (url, settings) => onKysely(new PostgresDialect({ pool: poolOf(url, settings) })),
   "Kysely on postgres.js": (url, settings) => onKysely(new PostgresJSDialect({ postgres: sqlOf(url, settings) })),
   Prisma(url, settings) {
@@ -83,15 +81,8 @@ const LIBRARIES = {
       (await db.query(text, { transaction: handle instanceof Transaction ? handle : null }))[0] as never;
     return { db, send, transaction: (body) => db.transaction(body), close: () => db.close() };
   },
-  "postgres.js"(url, settings) {
-    const db = sqlOf(url, settings);
-    return {
-      db,
-      send: async (handle, text) => [...(await (handle as typeof db).unsafe(text))],
-      transaction: (body) => db.begin(body) as never,
-      close: () => db.end({ timeout: 0 }),
-    };
-  },
+  "postgres.js": (url, settings) => onPostgresJs(sqlOf(url, settings)),
+  "postgres.js 3": (url, settings) => onPostgresJs(sqlOf(url, settings, postgres3 as never)),
   "the manual's adapter"(url, settings) {
     const db = pgPromise({ noWarnings: true })({ connectionString: url, ...settings });
     const adapter = adapterFor(db);
@@ -104,14 +95,19 @@ const LIBRARIES = {
       close: () => db.$pool.end(),
     };
   },
-} satisfies Record<string, (url: string, settings: Settings) => Parts | Promise<Parts>>;
+} satisfies Record<string, Connect>;
 
-export type LibraryName = keyof typeof LIBRARIES;
+/** Only the tests that name these use them. */
+const VARIANTS = {
+  "Drizzle on postgres.js 3": (url, settings) => onDrizzle(sqlOf(url, settings, postgres3 as never)),
+} satisfies Record<string, Connect>;
+
+export type LibraryName = keyof typeof LIBRARIES | keyof typeof VARIANTS;
 export const LIBRARY_NAMES = Object.keys(LIBRARIES) as LibraryName[];
 export type Library = Awaited<ReturnType<typeof connect>>;
 
 export async function connect(test: TestContext, name: LibraryName, url: string, settings: Settings) {
-  const parts: Parts = await LIBRARIES[name](url, settings);
+  const parts: Parts = await { ...LIBRARIES, ...VARIANTS }[name](url, settings);
   test.after(() => void parts.close().catch(() => {})); // the server has ended by then
   const isConnected = () => parts.send(parts.db, "SELECT 1").then(Boolean, () => false);
   return { lockable: (handle: unknown) => handle as OpenTransaction, ...parts, isConnected };
@@ -145,9 +141,9 @@ export function withUserFirst(url: string): string {
   return url.replace(/\/\/(.*)\?user=(\w+)/, "//$2@$1");
 }
 
-function sqlOf(url: string, { max, query_timeout = 0 }: Settings): postgres.Sql {
+function sqlOf(url: string, { max, query_timeout = 0 }: Settings, open = postgres): postgres.Sql {
   const quiet = { onnotice() {}, backoff: () => 0 };
-  return postgres(url, { max, query_timeout: query_timeout / 1000, transform: postgres.camel, ...quiet });
+  return open(url, { max, query_timeout: query_timeout / 1000, transform: postgres.camel, ...quiet });
 }
 
 function onPg(pool: pg.Pool): Parts {
@@ -157,6 +153,21 @@ function onPg(pool: pg.Pool): Parts {
     transaction: (body) => inTransaction(pool, body),
     close: () => pool.end(),
   };
+}
+
+function onPostgresJs(db: postgres.Sql): Parts {
+  return {
+    db,
+    send: async (handle, text) => [...(await (handle as typeof db).unsafe(text))],
+    transaction: (body) => db.begin(body) as never,
+    close: () => db.end({ timeout: 0 }),
+  };
+}
+
+function onDrizzle(sql: postgres.Sql): Parts {
+  const db = drizzleOnPostgresJs(sql);
+  const send = async (handle: unknown, text: string) => [...(await (handle as typeof db).execute(text))];
+  return { db, send, transaction: (body) => db.transaction(body), close: () => sql.end({ timeout: 0 }) };
 }
 
 function onKysely(dialect: Dialect): Parts {

@@ -2,7 +2,7 @@
 // connection. Its own `transaction` on `pg` leaks the connection if BEGIN fails, takes a COMMIT that has rolled back for
 // a success, and lets a broken connection end the process.
 
-import { hasMethods, type Library, type LockTarget, type RunTransaction } from "../adapter.js";
+import { hasMethods, type Library, type RunTransaction } from "../adapter.js";
 import { messageOf, warn } from "../errors.js";
 import { pg } from "./pg.js";
 import { postgresJs } from "./postgres-js.js";
@@ -51,14 +51,14 @@ export const drizzle: Library = {
       const result = await (tx as Drizzle).execute(text);
       return Array.isArray(result) ? result : result.rows;
     };
-    const target = (pg.lockTargetOf(session.client) ?? postgresJs.lockTargetOf(session.client)) as
-      | LockTarget
-      | undefined;
-    const nest: LockTarget["nest"] = target?.nest && ((body) => (tx as Drizzle).transaction(body));
-    const lendClient = target?.lend;
-    const lend: LockTarget["lend"] =
-      lendClient && ((admit, use) => lendClient(admit, async (client) => use(await transactionOn(client, session))));
-    return { send, isOpen: false, ...target, cacheFix, nest, lend };
+    const target = pg.lockTargetOf(session.client) ?? postgresJs.lockTargetOf(session.client);
+    if (!target) return { send, isOpen: false, cacheFix };
+    return Promise.resolve(target).then(({ nest, lend, ...others }) => ({
+      ...others,
+      cacheFix,
+      nest: nest && ((body) => nest(async (client) => body(await transactionOn(client, session)))),
+      lend: lend && ((admit, use) => lend(admit, async (client) => use(await transactionOn(client, session)))),
+    }));
   },
 };
 

@@ -1,21 +1,41 @@
 // The adapter for postgres.js. Its queries are lazy, so the work's are admitted when they run, through their `handler`.
 
-import { type Admit, hasMethods, insideTransaction, type Library, outsideTransaction } from "../adapter.js";
+import {
+  type Admit,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  type LockTarget,
+  outsideTransaction,
+} from "../adapter.js";
+import { type Guard, guardTransaction, type Query } from "./postgres-js-3.js";
 
 interface Sql {
   (...args: unknown[]): unknown;
   /** Only the main object has them. The timeout is in seconds. */
   readonly options?: { query_timeout?: number };
   readonly savepoint?: <T>(body: (tx: Sql) => Promise<T>) => Promise<T>;
-  unsafe(text: string): { values(): Promise<unknown[]>; handler?: { options?: Sql["options"] } };
+  /** Version 3 lacks it. */
+  readonly batch?: unknown;
+  unsafe(
+    text: string,
+    ...rest: unknown[]
+  ): Query & { values(): Promise<unknown[]>; handler?: { options?: Sql["options"] } };
   begin(body: (tx: Sql) => Promise<void>): Promise<void>;
 }
 
-interface Query {
-  readonly strings: string[];
-  handler(query: Query): void;
-  reject(error: unknown): void;
+/** What a view of a transaction adds to it, and to its savepoints. */
+interface Hooks {
+  /** Throws if the query must not run. */
+  beforeQuery(query: Query): void;
+  /** Returns what stands in for the method `name`, if anything. */
+  replace(name: PropertyKey, method: (...args: unknown[]) => unknown): unknown;
 }
+
+/** The guarded view of each transaction of version 3. */
+const GUARDED = new WeakMap<Sql, Promise<Sql>>();
+/** The views. They need no further guard. */
+const VIEWS = new WeakSet<Sql>();
 
 export const postgresJs: Library = {
   adapterOf(db) {
@@ -25,55 +45,105 @@ export const postgresJs: Library = {
     return {
       timeZone: "UTC",
       timeoutMs: timeoutOf(db),
-      runTransaction: (body, admit) => db.begin((tx) => body(lend(tx, admit), (text) => tx.unsafe(text).values())),
+      runTransaction: (body, admit) =>
+        db.begin(async (given) => {
+          const tx = await guarded(given);
+          await body(lend(tx, admit), (text) => tx.unsafe(text).values());
+        }),
     };
   },
 
   lockTargetOf(tx) {
     if (!isSql(tx)) return undefined;
     if (tx.options) throw outsideTransaction();
-    // A failed statement fails the whole transaction, even if its error was caught, unless it had a savepoint's `sql`.
-    const nest = tx.savepoint;
-    return {
-      send: (text) => tx.unsafe(text).values(),
-      isOpen: Boolean(nest),
-      timeoutMs: timeoutOf(tx),
-      nest,
-      lend: (admit, use) => use(lend(tx, admit)),
-    };
+    return Promise.resolve(guarded(tx)).then(lockTarget);
   },
 };
 
+function lockTarget(tx: Sql): LockTarget {
+  // A failed statement fails the whole transaction, even if its error was caught, unless it had a savepoint's `sql`.
+  const nest = tx.savepoint;
+  return {
+    send: (text) => tx.unsafe(text).values(),
+    isOpen: Boolean(nest),
+    timeoutMs: timeoutOf(tx),
+    nest,
+    lend: (admit, use) => use(lend(tx, admit)),
+  };
+}
+
 function lend(tx: Sql, admit: Admit): Sql {
-  const admitting = (query: unknown) => {
+  return viewOf(tx, {
+    beforeQuery: (query) => admit(query.strings[0] ?? ""),
+    replace(name, method) {
+      if (name === "rollback") return async () => admit("ROLLBACK");
+      if (name === "prepare") return async () => admit("COMMIT");
+      if (name !== "savepoint" && name !== "begin") return undefined;
+      return (...args: unknown[]) => {
+        admit("SAVEPOINT");
+        return method(...args);
+      };
+    },
+  });
+}
+
+/** Returns a transaction whose statements fail once it has ended. */
+function guarded(tx: Sql): Sql | Promise<Sql> {
+  if (tx.batch || VIEWS.has(tx) || !tx.unsafe("").handler) return tx;
+  const create = async () => viewOf(tx, hooksOf(await guardTransaction((options) => tx.unsafe("", [], options))));
+  return GUARDED.get(tx) ?? (GUARDED.set(tx, create()).get(tx) as Promise<Sql>);
+}
+
+function hooksOf(guard: Guard): Hooks {
+  return {
+    beforeQuery: (query) => guard.admit(query),
+    replace(name, method) {
+      if (name !== "savepoint") return undefined;
+      return async (...args: unknown[]) => {
+        if (guard.hasEnded) throw guard.refusal();
+        let running: unknown;
+        const noting = (given: unknown) => {
+          if (typeof given !== "function") return given;
+          return (inner: Sql) => {
+            running = given(inner);
+            return running;
+          };
+        };
+        return await guard.settle(Promise.resolve(method(...args.map(noting))), () => running);
+      };
+    },
+  };
+}
+
+function viewOf(tx: Sql, hooks: Hooks): Sql {
+  const hooking = (query: unknown) => {
     if (!hasMethods<Query>(query, "handler", "reject")) return query;
     const { handler } = query;
-    const admitted = () => {
+    const hooked = () => {
       try {
-        admit(query.strings[0] ?? "");
+        hooks.beforeQuery(query);
       } catch (refusal) {
         return query.reject(refusal);
       }
       handler(query);
     };
-    return Object.assign(query, { handler: Object.assign(admitted, handler) });
+    return Object.assign(query, { handler: Object.assign(hooked, handler) });
   };
-  const lendingInner = (given: unknown) =>
-    typeof given === "function" ? (inner: Sql) => given(lend(inner, admit)) : given;
+  const withInnerView = (given: unknown) =>
+    typeof given === "function" ? (inner: Sql) => given(viewOf(inner, hooks)) : given;
 
-  return new Proxy(tx, {
-    apply: (_, __, args) => admitting(tx(...args)),
+  const view = new Proxy(tx, {
+    apply: (_, __, args) => hooking(tx(...args)),
     get(_, name) {
       const member = Reflect.get(tx, name);
-      if (name === "rollback" || name === "prepare")
-        return async () => admit(name === "prepare" ? "COMMIT" : "ROLLBACK");
-      if (!member || !["unsafe", "file", "batch", "savepoint", "begin"].includes(String(name))) return member;
-      return (...args: unknown[]) => {
-        if (name === "savepoint" || name === "begin") admit("SAVEPOINT");
-        return admitting(member(...args.map(lendingInner)));
-      };
+      if (!member) return member;
+      const makesQueries = ["unsafe", "file", "batch", "savepoint", "begin"].includes(String(name));
+      const method = makesQueries ? (...args: unknown[]) => hooking(member(...args.map(withInnerView))) : member;
+      return hooks.replace(name, method) ?? method;
     },
   });
+  VIEWS.add(view);
+  return view;
 }
 
 /** A transaction has no options, but its queries do. This one never runs. */

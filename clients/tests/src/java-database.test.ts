@@ -35,6 +35,7 @@ const WITH_JDBC = {
   "TransactionOnceChecks.sharedConnection": "calls of transactionOnce that overlap on one connection take turns",
   "TransactionOnceChecks.mistakes": "transactionOnce refuses wrong input, futures, and work that commits",
   "TransactionOnceChecks.values": "transactionOnce keeps types, sets and bytes in each mode of the driver",
+  "PayloadChecks.forms": "transactionOnce gives each payload the fingerprint that tables already have",
   "TransactionOnceChecks.oldKeys": "the old keys of transactionOnce go away by themselves",
 };
 
@@ -65,6 +66,9 @@ describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
   for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_SPRING })) {
     it(`java: with Spring, ${promise} (${check})`, (test) => runCheck(test, check, { libraries: SPRING }));
   }
+
+  it("java: transactionOnce hashes or refuses a large payload in little memory (PayloadChecks.sizes)", (test) =>
+    runCheck(test, "PayloadChecks.sizes", { flags: ["-Xmx256m"], libraries: JDBC }));
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
   it(

@@ -9,6 +9,8 @@ import com.google.gson.JsonObject;
 import com.google.gson.JsonPrimitive;
 import com.google.gson.stream.JsonWriter;
 import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
+import java.nio.charset.CharsetEncoder;
 import java.security.MessageDigest;
 import java.security.NoSuchAlgorithmException;
 import java.util.Arrays;
@@ -17,7 +19,7 @@ import java.util.Optional;
 
 // # Design
 //
-// A store keeps only the digest of a payload, and hosts of 0.2.0 compare theirs with it. So for `once`, whatever 0.2.0
+// A store keeps only the digest of a payload, and every later retry is compared with it. So for `once`, whatever 0.2.0
 // wrote in the same way at each retry is still written that way: bytes as a list of numbers, and most sets in their own
 // order. `transactionOnce` has no such past, and so uses the forms that all languages share.
 
@@ -25,6 +27,9 @@ import java.util.Optional;
 final class Payloads {
     /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
     private static final byte NOT_TEXT = (byte) 0xff;
+    /** The limit of all languages for a payload of {@code transactionOnce} that is neither a string nor bytes. */
+    private static final int MAX_JSON_BYTES = 16 << 20;
+    private static final String WRITTEN_AS_NULL = "Gson writes null for an anonymous or local class";
 
     private final Gson unsorted;
     private final Gson forService;
@@ -95,35 +100,68 @@ final class Payloads {
         } else if (payload instanceof byte[] bytes) {
             return sha256(bytes);
         }
-        JsonElement json = write(forTable, payload);
-        if (!UTF_8.newEncoder().canEncode(json.toString())) { // `getBytes` would write "?" for it
-            throw new InvalidRequestException("the payload has half a surrogate pair, which UTF-8 cannot hold, so the "
-                    + "work has not run; remove that character");
+        CanonicalJson json = new CanonicalJson(MAX_JSON_BYTES);
+        try {
+            forTable.toJson(payload, payload.getClass(), json);
+        } catch (CanonicalJson.TooLarge error) {
+            throw FencepostException.of("too-large", "the payload has more than 16 MiB of JSON, so the work has not "
+                    + "run; pass the request's body as a string or a byte[], which have no limit, or replace each "
+                    + "large part with its hash").withHttpStatus();
+        } catch (RuntimeException | StackOverflowError error) {
+            throw notJson(error);
         }
-        if (json instanceof JsonPrimitive text && text.isString()) {
-            return sha256(text.getAsString().getBytes(UTF_8));
+
+        MessageDigest digest = newDigest();
+        if (json.loneString() != null) {
+            return finish(digest, json.loneString());
+        } else if (json.text().equals("null")) {
+            throw notJson(WRITTEN_AS_NULL);
         }
-        byte[] canonical = CanonicalJson.of(json).getBytes(UTF_8);
-        return sha256(ByteBuffer.allocate(1 + canonical.length).put(NOT_TEXT).put(canonical).array());
+        digest.update(NOT_TEXT);
+        return finish(digest, json.text());
     }
 
     static byte[] sha256(byte[] bytes) {
+        return newDigest().digest(bytes);
+    }
+
+    private static MessageDigest newDigest() {
         try {
-            return MessageDigest.getInstance("SHA-256").digest(bytes);
+            return MessageDigest.getInstance("SHA-256");
         } catch (NoSuchAlgorithmException error) {
             throw new AssertionError("every JVM has SHA-256", error);
         }
     }
 
-    private static JsonElement write(Gson gson, Object payload) {
-        try {
-            JsonElement json = gson.toJsonTree(payload);
-            if (json.isJsonNull()) {
-                throw new IllegalArgumentException("Gson writes null for an anonymous or local class");
+    /** Unlike {@code getBytes}, this makes no copy of the text, and doesn't write "?" for what it cannot encode. */
+    private static byte[] finish(MessageDigest digest, String text) {
+        CharsetEncoder encoder = UTF_8.newEncoder();
+        CharBuffer rest = CharBuffer.wrap(text);
+        ByteBuffer part = ByteBuffer.allocate(1024);
+        while (rest.hasRemaining()) {
+            if (encoder.encode(rest, part.clear(), true).isError()) {
+                throw new InvalidRequestException("the payload has half a surrogate pair, which UTF-8 cannot hold, so "
+                        + "the work has not run; remove that character");
             }
-            return json;
-        } catch (RuntimeException | StackOverflowError error) {
-            throw new InvalidRequestException("the payload cannot be written as JSON; pass plain data: " + error);
+            digest.update(part.flip());
         }
+        return digest.digest();
+    }
+
+    private static JsonElement write(Gson gson, Object payload) {
+        JsonElement json;
+        try {
+            json = gson.toJsonTree(payload);
+        } catch (RuntimeException | StackOverflowError error) {
+            throw notJson(error);
+        }
+        if (json.isJsonNull()) {
+            throw notJson(WRITTEN_AS_NULL);
+        }
+        return json;
+    }
+
+    private static InvalidRequestException notJson(Object reason) {
+        return new InvalidRequestException("the payload cannot be written as JSON; pass plain data: " + reason);
     }
 }

@@ -35,7 +35,9 @@ enum SortedSets implements TypeAdapterFactory {
         return new TypeAdapter<T>() {
             @Override
             public void write(JsonWriter json, T value) throws IOException {
-                if (value instanceof Set<?> set && (SortedSets.this == ALL || hasVaryingOrder(set))) {
+                if (value instanceof Set<?> set && json instanceof CanonicalJson canonical) {
+                    canonical.writeSet(usual, value, set.size());
+                } else if (value instanceof Set<?> set && (SortedSets.this == ALL || hasVaryingOrder(set))) {
                     gson.getAdapter(JsonElement.class).write(json, sort(set, usual.toJsonTree(value)));
                 } else {
                     usual.write(json, value);

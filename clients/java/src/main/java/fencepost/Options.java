@@ -173,7 +173,8 @@ public final class Options {
 
     /**
      * Like {@link #payload(String)}, for bytes, or for a value that Gson writes as JSON, such as a record or a map. The
-     * same JSON is the same payload in every language, whatever the order of its keys.
+     * same JSON is the same payload in every language, whatever the order of its keys. For {@code transactionOnce},
+     * that JSON can take 16 MiB, while a string or bytes have no limit.
      */
     public Options payload(Object payload) {
         return new Options(fields, waitMs, lossCallback, flags, Objects.requireNonNull(payload), ofFenced);
@@ -285,11 +286,11 @@ public final class Options {
 
     /** For {@link Several}: a busy lock ends the request at once, so the wait timeout only limits the store's time. */
     Options withoutQueue() {
-        return with(Protocol.QUEUE, new JsonPrimitive(false));
+        return with("queue", new JsonPrimitive(false));
     }
 
     boolean mayQueue() {
-        return !fields.has(Protocol.QUEUE);
+        return !fields.has("queue");
     }
 
     /** For {@link Several}: its earlier locks have used up the wait timeout, so this one gets a single attempt. */

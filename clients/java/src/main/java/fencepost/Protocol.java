@@ -5,9 +5,6 @@ package fencepost;
  * any unknown one, before it grants anything, so the check holds for each request and needs none of its own.
  */
 final class Protocol {
-    /** A field that came after protocol 2. {@link Several} does without it if a service refuses it. */
-    static final String QUEUE = "queue";
-
     private static final String PARAMETER = "protocol";
 
     private Protocol() {}
@@ -19,7 +16,7 @@ final class Protocol {
 
     /** Whether a problem means that the service doesn't know this client's protocol. */
     static boolean isFromOlderService(String type, String field) {
-        return type.equals("/problems/invalid") && (field.equals(PARAMETER) || field.equals(QUEUE));
+        return type.equals("/problems/invalid") && field.equals(PARAMETER);
     }
 
     static UnavailableException outdated(Service service) {

@@ -37,7 +37,7 @@ final class ResultWriter {
 
     /**
      * Stores the result, or else that the work is done. Returns the result of a caller that has come first, or null.
-     * Throws the loss only if the service cannot take a late result for this key.
+     * Throws the loss only if a request with another payload has taken the key.
      */
     JsonElement store(Supplier<JsonElement> result) {
         try {
@@ -103,8 +103,8 @@ final class ResultWriter {
         try {
             stored = send("keep-late", fields, field, value).get("result");
         } catch (FencepostException error) {
-            // The key now belongs to another request, or the service is that of 0.2.0.
-            throw List.of("other-payload", "not-found").contains(error.code()) ? loss : error;
+            // The key now belongs to another request.
+            throw error.code().equals("other-payload") ? loss : error;
         }
     }
 

@@ -9,7 +9,8 @@ import time
 import traceback
 from collections import Counter
 
-from benchmark import counts, fenced, fleet, hot, page, release, servers, transactions
+from benchmark import counts, fenced, fleet, hot, once, page, release, servers, transactions
+from benchmark.comparison import LANGUAGES
 from benchmark.contenders import PEERS
 
 
@@ -45,9 +46,16 @@ def _parser() -> argparse.ArgumentParser:
 
     command = commands.add_parser("fenced", help="print fenced transactions a second", description=fenced.__doc__)
     command.set_defaults(run=_fenced)
-    command.add_argument("--only", nargs="+", choices=fenced.LANGUAGES, default=list(fenced.LANGUAGES))
+    command.add_argument("--only", nargs="+", choices=LANGUAGES, default=LANGUAGES)
     command.add_argument("--rounds", type=_positive, default=fenced.ROUNDS)
     command.add_argument("--seconds", type=float, default=fenced.SECONDS, help="for each of the 24 runs of a round")
+
+    command = commands.add_parser("once", help="print orders with transaction_once a second", description=once.__doc__)
+    command.set_defaults(run=_once)
+    command.add_argument("--only", nargs="+", choices=LANGUAGES, default=LANGUAGES)
+    command.add_argument("--rounds", type=_positive, default=once.ROUNDS)
+    command.add_argument("--seconds", type=float, default=once.SECONDS, help="for each of the 10 runs of a round")
+    command.add_argument("--keys", type=_positive, default=once.KEYS, help="the number of stored keys")
 
     command = commands.add_parser("counts", help="print what the server does for single hand-overs")
     command.set_defaults(run=_counts)
@@ -110,8 +118,17 @@ def _fenced(options: argparse.Namespace) -> None:
     for language, measured in fenced.measure(options.only, options.rounds, options.seconds):
         print(f"{language}:{fenced.report(measured)}", flush=True)
         results[language] = measured
-    if results.keys() == fenced.LANGUAGES.keys():
+    if set(results) == set(LANGUAGES):
         page.write({"fenced": fenced.summarise(results)})
+
+
+def _once(options: argparse.Namespace) -> None:
+    results = []
+    for result in once.measure(options.only, options.rounds, options.seconds, options.keys):
+        print(once.report([result]).strip(), flush=True)
+        results.append(result)
+    if set(options.only) == set(LANGUAGES) and options.keys == once.KEYS:
+        page.write({"once": once.report(results)})
 
 
 def _counts(options: argparse.Namespace) -> None:

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import itertools
-import os
-import random
 import subprocess
-import sys
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
+from functools import partial
 from statistics import median
 from typing import NamedTuple
 
-from benchmark.clients import WORKERS, java_class_path, node_project
+from benchmark.comparison import last_release, shuffled_rounds, start_worker, today
 from benchmark.languages import divide
 from benchmark.servers import connect_sql, delay, start
 from benchmark.tables import spread, table
@@ -25,13 +23,6 @@ from benchmark.worker import Worker, program
 ROUNDS, SECONDS = 7, 1.0
 ROWS = 64
 COLUMNS = ["leases in", "distance, ms", "rows", "FOR UPDATE", "last release", "today", "÷ last release", "÷ FOR UPDATE"]
-
-
-class Release(NamedTuple):
-    """Where a worker finds its client."""
-
-    source: str
-    programs: str
 
 
 class Load(NamedTuple):
@@ -53,48 +44,16 @@ class Result(NamedTuple):
     today: list[float]
 
 
-# A worker serves the request `METHOD ROWS MILLISECONDS DATABASE STORE`. Until the time is over, each task picks ROWS
-# rows, and adds 1 to each with a read and a write. The method is `fenced` on `fenced_rows`, or `for-update` on
-# `plain_rows`. The reply is the number of transactions and their seconds. The worker keeps its connections to each URL.
-def _node(release: Release) -> list[str]:
-    return ["node", f"{node_project(release.source).name}/fenced.mjs", f"{release.programs}/fencepost"]
-
-
-def _python(release: Release) -> list[str]:
-    # Today's package is already on the path.
-    path = [] if release.source == "." else ["env", f"PYTHONPATH={release.source}/python"]
-    return [*path, sys.executable, str(WORKERS / "fenced_worker.py")]
-
-
-def _java(release: Release) -> list[str]:
-    class_path = java_class_path("FencedWorker", ["postgresql", "HikariCP", "slf4j-api", "slf4j-nop"], release.source)
-    return ["java", "-cp", class_path, "FencedWorker", f"{release.programs}/fencepost"]
-
-
-def _rust(release: Release) -> list[str]:
-    return [f"{release.programs}/fenced"]
-
-
-LANGUAGES: dict[str, Callable[[Release], list[str]]] = {"node": _node, "python": _python, "java": _java, "rust": _rust}
-
-
 def measure(languages: list[str], rounds: int, seconds: float) -> Iterator[tuple[str, list[Result]]]:
     """Yield the results of each language."""
-    releases = [Release(os.environ["LAST_SOURCE"], program("last")), Release(".", program(""))]
     for language in languages:
         with contextlib.ExitStack() as stack:
             loads = list(_prepare(stack))
-            last, today = (stack.enter_context(contextlib.closing(Worker(LANGUAGES[language](r)))) for r in releases)
-            methods = [(today, "for-update"), (last, "fenced"), (today, "fenced")]
-            rates: dict[tuple[Load, Worker, str], list[float]] = {(load, *way): [] for load in loads for way in methods}
-            untimed = 3 if language == "java" else 1  # Java's compiler needs longest
-            for number in range(untimed + rounds):
-                print(f"{language}: round {number + 1} of {untimed + rounds}", file=sys.stderr)
-                for run in random.sample(list(rates), len(rates)):
-                    rates[run].append(_rate(*run, seconds))
-
-        timed = {run: measured[untimed:] for run, measured in rates.items()}
-        yield language, [Result(load, *(timed[load, worker, method] for worker, method in methods)) for load in loads]
+            old, new = (stack.enter_context(start_worker("fenced", language, r)) for r in (last_release(), today()))
+            methods = [(new, "for-update"), (old, "fenced"), (new, "fenced")]
+            runs = {(load, *way): partial(_rate, load, *way, seconds) for load in loads for way in methods}
+            rates = shuffled_rounds(language, runs, rounds)
+        yield language, [Result(load, *(rates[load, worker, method] for worker, method in methods)) for load in loads]
 
 
 def report(results: list[Result]) -> str:
@@ -136,6 +95,9 @@ def _prepare(stack: contextlib.ExitStack) -> Iterator[Load]:
             yield from (Load(store, distance_ms, rows, *urls) for rows in (1, 2))
 
 
+# A worker serves the request `METHOD ROWS MILLISECONDS DATABASE STORE`. Until the time is over, each task picks ROWS
+# rows, and adds 1 to each with a read and a write. The method is `fenced` on `fenced_rows`, or `for-update` on
+# `plain_rows`. The reply is the number of transactions and their seconds. The worker keeps its connections to each URL.
 def _rate(load: Load, worker: Worker, method: str, seconds: float) -> float:
     """Return the transactions a second, after checking that the table has all their updates."""
     execute = connect_sql(load.database_url)

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { createOnceTable } from "fencepost";
 import { poolOf, withUserFirst } from "./libraries.js";
 import { eventually, type Server, Servers } from "./servers.js";
 
@@ -70,6 +71,7 @@ async function setUp(test: TestContext, table: "orders" | "runs") {
     CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
     CREATE TRIGGER gate AFTER INSERT ON ${table} FOR EACH ROW WHEN (to_jsonb(NEW) ->> 'step' IS DISTINCT FROM 'ended')
     EXECUTE FUNCTION gate()`);
+  await createOnceTable(pool);
   const env = { ...process.env, DATABASE_URL: withUserFirst(url) };
   const count = async (rows: string) => Number((await pool.query(`SELECT FROM ${rows}`)).rowCount);
   const closeGate = async () => {

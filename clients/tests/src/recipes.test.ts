@@ -5,9 +5,11 @@ import { once } from "node:events";
 import { Agent, request } from "node:http";
 import { text } from "node:stream/consumers";
 import { describe, it, type TestContext } from "node:test";
+import { createOnceTable } from "fencepost";
 import { Redis } from "ioredis";
 import pg from "pg";
 import { Mutex } from "redis-semaphore";
+import { poolOf } from "./libraries.js";
 import { Example } from "./manual.js";
 import { ask, eventually, run, type Server, Servers, who } from "./servers.js";
 
@@ -37,6 +39,7 @@ describe("recipes for Node", { concurrency: 3, timeout: 180_000 }, () => {
   it("recipe: an order is placed once for each account and request", async (test) => {
     const { database, query } = await setUpShop(test);
     await query("CREATE TABLE purchases (id serial, item text)");
+    await createOnceTable(poolOf(database.DATABASE_URL, { max: 1 }));
     const env = { ...process.env, ...database };
     const order = async (account: string) =>
       JSON.parse((await run(process.execPath, ["dist/drivers/manual-order.js", account, "1"], { env })).stdout).id;

@@ -166,6 +166,10 @@ BEGIN
         EXECUTE format('CREATE TABLE %s (%s, fence, deleted_at) AS SELECT %s, 0::bigint, now() FROM %s WITH NO DATA',
             tombstones, key.copies, key.names, target);
         EXECUTE format('ALTER TABLE %s ADD PRIMARY KEY (%s)', tombstones, key.copies);
+        -- Supabase's default privileges can open each new table to `anon`, the role of requests without a login.
+        IF to_regrole('anon') IS NOT NULL THEN
+            EXECUTE format('REVOKE ALL ON %s FROM anon', tombstones);
+        END IF;
     END IF;
 
     -- The table of tombstones also records the lock of each live row, in an entry without `deleted_at`.
@@ -178,6 +182,9 @@ BEGIN
             CREATE TABLE %2$s AS SELECT %3$s, lock, fence, deleted_at AS left_at FROM %1$s WITH NO DATA;
             ALTER TABLE %2$s ADD PRIMARY KEY (%3$s, lock), ALTER left_at SET DEFAULT now(), OWNER TO %4$s',
             tombstones, former, key.copies, (SELECT relowner::regrole FROM pg_class WHERE oid = tombstones::regclass));
+        IF to_regrole('anon') IS NOT NULL THEN
+            EXECUTE format('REVOKE ALL ON %s FROM anon', former);
+        END IF;
     END IF;
 
     IF routines IS NOT NULL THEN

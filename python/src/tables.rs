@@ -110,6 +110,10 @@ pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
     ];
     let of_requests = [
         ("create", request_sql::CREATE),
+        ("missing_index", request_sql::MISSING_INDEX),
+        ("reserve", request_sql::RESERVE),
+        ("look_up", request_sql::LOOK_UP),
+        ("replace", request_sql::REPLACE),
         ("begin", request_sql::BEGIN),
         ("keep", request_sql::KEEP),
         ("clean", request_sql::CLEAN),

@@ -42,6 +42,13 @@ export const LOCK_WAIT =
   "pg_catalog.set_config('lock_timeout', usual, true); END LOOP; usual := " +
   "pg_catalog.set_config('fencepost.answer', 'taken', true); EXCEPTION WHEN lock_not_available THEN" +
   " PERFORM pg_catalog.set_config('fencepost.answer', wanted::pg_catalog.text, true); END $$";
+export const ONCE_CREATE =
+  "DO $$ BEGIN CREATE TABLE {table} (key text PRIMARY KEY, fingerprint bytea, result bytea NOT " +
+  "NULL, kept_until timestamptz NOT NULL); CREATE INDEX ON {table} (kept_until); IF " +
+  "pg_catalog.to_regrole('anon') IS NOT NULL THEN REVOKE ALL ON {table} FROM anon; END IF; " +
+  "EXCEPTION WHEN duplicate_table OR duplicate_object OR unique_violation THEN PERFORM " +
+  "CAST('{table}' AS pg_catalog.regclass); WHEN insufficient_privilege THEN IF " +
+  "pg_catalog.to_regclass('{table}') IS NULL THEN RAISE; END IF; END $$";
 export const ONCE_BEGIN =
   "WITH given AS ( SELECT key, fingerprint, seconds, pg_catalog.clock_timestamp() AS now, " +
   "pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
@@ -67,27 +74,79 @@ export const ONCE_BEGIN =
   "pg_catalog.starts_with(pg_catalog.current_setting('transaction_isolation'), 'read') THEN " +
   "CAST(lock AS pg_catalog.text) END AS wait_for FROM given";
 export const ONCE_CLEAN =
-  "DO $$ BEGIN DELETE FROM {table} WHERE key OPERATOR(pg_catalog.=) ANY (ARRAY( SELECT key FROM " +
-  "{table} WHERE kept_until OPERATOR(pg_catalog.<) pg_catalog.transaction_timestamp() ORDER BY " +
-  "kept_until LIMIT 64 FOR UPDATE SKIP LOCKED)); EXCEPTION WHEN serialization_failure THEN NULL; " +
-  "WHEN insufficient_privilege THEN RAISE WARNING 'expired keys stay in {table}, because this role " +
-  "has no DELETE permission on it'; END $$";
-export const ONCE_CREATE =
-  "DO $$ BEGIN CREATE TABLE {table} (key text PRIMARY KEY, fingerprint bytea, result bytea NOT " +
-  "NULL, kept_until timestamptz NOT NULL); CREATE INDEX ON {table} (kept_until); EXCEPTION WHEN " +
-  "duplicate_table OR duplicate_object OR unique_violation THEN PERFORM CAST('{table}' AS " +
-  "pg_catalog.regclass); WHEN insufficient_privilege THEN IF pg_catalog.to_regclass('{table}') IS " +
-  "NULL THEN RAISE; END IF; END $$";
+  "DO $$ DECLARE deadline timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) " +
+  "interval '50 ms'; fencepost_expired CURSOR FOR SELECT FROM {table} WHERE kept_until " +
+  "OPERATOR(pg_catalog.<) pg_catalog.transaction_timestamp() ORDER BY kept_until LIMIT 1000 FOR " +
+  "UPDATE SKIP LOCKED; BEGIN IF pg_catalog.pg_try_advisory_xact_lock( " +
+  "pg_catalog.hashtextextended('pruning', pg_catalog.int8um(CAST(CAST('{table}' AS " +
+  "pg_catalog.regclass) AS bigint)))) THEN FOR expired IN fencepost_expired LOOP DELETE FROM " +
+  "{table} WHERE CURRENT OF fencepost_expired; EXIT WHEN pg_catalog.clock_timestamp() " +
+  "OPERATOR(pg_catalog.>) deadline; END LOOP; END IF; EXCEPTION WHEN serialization_failure THEN " +
+  "NULL; WHEN OTHERS OR query_canceled THEN RAISE WARNING USING MESSAGE = " +
+  "pg_catalog.concat('expired keys stay in {table} for now (', SQLERRM, ')'); END $$";
 export const ONCE_KEEP =
-  "WITH given (key, result, seconds) AS ( VALUES (CAST($1 AS pg_catalog.text), CAST($2 AS " +
-  "pg_catalog.bytea), CAST($3 AS double precision)) ) UPDATE {table} AS stored SET result = " +
-  "coalesce(given.result, 'fencepost has no result'), kept_until = pg_catalog.clock_timestamp() " +
-  "OPERATOR(pg_catalog.+) pg_catalog.make_interval(secs => given.seconds) FROM given WHERE " +
-  "stored.key OPERATOR(pg_catalog.=) given.key AND stored.result OPERATOR(pg_catalog.=) " +
+  "INSERT INTO {table} AS stored (key, result, kept_until) VALUES (CAST($1 AS pg_catalog.text), " +
+  "'fencepost has no result', '-infinity') ON CONFLICT (key) DO UPDATE SET result = " +
+  "coalesce(CAST($2 AS pg_catalog.bytea), excluded.result), kept_until = " +
+  "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
+  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') WHERE stored.result" +
+  " OPERATOR(pg_catalog.=) pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea)," +
+  " pg_catalog.byteacat( pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) RETURNING CASE WHEN kept_until" +
+  " OPERATOR(pg_catalog.>) '-infinity' THEN pg_catalog.random() OPERATOR(pg_catalog.<) " +
+  "CAST('0.03125' AS double precision) END AS should_clean";
+export const ONCE_LOOK_UP =
+  "SELECT CASE WHEN stored.result OPERATOR(pg_catalog.=) pg_catalog.byteacat(CAST('fencepost has no" +
+  " result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
+  "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) THEN 'nested' WHEN " +
+  "given.fingerprint IS NOT NULL AND (stored.fingerprint OPERATOR(pg_catalog.=) given.fingerprint) " +
+  "IS NOT TRUE THEN 'other_payload' WHEN pg_catalog.substr(stored.result, 1, 23) " +
+  "OPERATOR(pg_catalog.=) 'fencepost has no result' THEN 'not_kept' ELSE 'repeated' END AS answer, " +
+  "stored.result, pg_catalog.set_config('fencepost.has_repeats', 'on', true) AS has_repeats FROM ( " +
+  "SELECT CAST($1 AS pg_catalog.text) COLLATE pg_catalog.\"default\" AS key, CAST($2 AS " +
+  "pg_catalog.bytea) AS fingerprint ) AS given, {table} AS stored, pg_catalog.generate_series(1, " +
+  "(SELECT 1)) WHERE stored.key OPERATOR(pg_catalog.>=) given.key AND stored.key " +
+  "OPERATOR(pg_catalog.<=) given.key AND (stored.kept_until OPERATOR(pg_catalog.>) " +
+  "pg_catalog.clock_timestamp() OR stored.result OPERATOR(pg_catalog.=) " +
   "pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
   "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) RETURNING pg_catalog.random() " +
-  "OPERATOR(pg_catalog.<) 0.125 AS should_clean";
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())))) ORDER BY stored.key LIMIT 1";
+export const ONCE_MISSING_INDEX =
+  "SELECT 'the table {table} has no index on kept_until, so each removal of expired keys reads all " +
+  "of it; run this outside a ' OPERATOR(pg_catalog.||) 'transaction: CREATE INDEX CONCURRENTLY ON " +
+  "{table} (kept_until)' AS warning WHERE NOT EXISTS ( SELECT FROM pg_catalog.pg_index, " +
+  "pg_catalog.pg_attribute WHERE indrelid OPERATOR(pg_catalog.=) CAST('{table}' AS " +
+  "pg_catalog.regclass) AND indisvalid AND attrelid OPERATOR(pg_catalog.=) indrelid AND attnum " +
+  "OPERATOR(pg_catalog.=) indkey[0] AND attname OPERATOR(pg_catalog.=) 'kept_until' )";
+export const ONCE_REPLACE =
+  "WITH wanted AS ( SELECT *, pg_catalog.hashtextextended(key, CAST(CAST('{table}' AS " +
+  "pg_catalog.regclass) AS bigint)) AS lock FROM (SELECT CAST($1 AS pg_catalog.text) AS key, " +
+  "CAST($2 AS pg_catalog.bytea) AS fingerprint, " +
+  "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
+  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
+  "given ), reserved AS ( INSERT INTO {table} AS stored (key, fingerprint, result, kept_until) " +
+  "SELECT key, fingerprint, pg_catalog.byteacat(CAST('fencepost has no result' AS " +
+  "pg_catalog.bytea), pg_catalog.byteacat( pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))), kept_until FROM wanted WHERE " +
+  "pg_catalog.pg_try_advisory_xact_lock(lock) ON CONFLICT (key) DO UPDATE SET fingerprint = " +
+  "excluded.fingerprint, result = excluded.result, kept_until = excluded.kept_until WHERE " +
+  "stored.kept_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp() RETURNING true ) SELECT " +
+  "EXISTS (SELECT FROM reserved) AS is_ours, CASE WHEN " +
+  "pg_catalog.starts_with(pg_catalog.current_setting('transaction_isolation'), 'read') THEN " +
+  "CAST(lock AS pg_catalog.text) END AS wait_for FROM wanted";
+export const ONCE_RESERVE =
+  "INSERT INTO {table} (key, fingerprint, result, kept_until) SELECT key, fingerprint, " +
+  "pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
+  "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))), kept_until FROM (SELECT " +
+  "CAST($1 AS pg_catalog.text) AS key, CAST($2 AS pg_catalog.bytea) AS fingerprint, " +
+  "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
+  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
+  "given WHERE CASE WHEN pg_catalog.current_setting('fencepost.has_repeats', true) " +
+  "OPERATOR(pg_catalog.=) 'on' THEN false ELSE " +
+  "pg_catalog.pg_try_advisory_xact_lock(pg_catalog.hashtextextended(key, CAST(CAST('{table}' AS " +
+  "pg_catalog.regclass) AS bigint))) END ON CONFLICT (key) DO NOTHING RETURNING true AS is_ours";
 export const IS_OUTSIDE =
   "SELECT pg_catalog.statement_timestamp() OPERATOR(pg_catalog.=) " +
   "pg_catalog.transaction_timestamp() AS is_outside";

@@ -53,8 +53,8 @@ use tokio_postgres::{GenericClient, Transaction};
 
 use crate::{
     atomic::postgres::PgResult,
-    request_sql::{BEGIN, COLUMNS, KEEP},
-    table::{literal, quoted_table, raise},
+    request_sql::{CREATE, KEEP, LOOK_UP, REPLACE, RESERVE, Statement},
+    table::{creation_script, in_table, quoted_table, raise},
 };
 
 /// A table that stores idempotency keys and their results. The [module](self) has an example.
@@ -96,7 +96,7 @@ impl Requests {
 
     /// Returns the SQL that creates the table, which is safe to run again.
     pub fn script(&self) -> String {
-        format!("CREATE TABLE IF NOT EXISTS {} ({});\n", self.0, COLUMNS.text())
+        creation_script(&CREATE.text(), &self.0)
     }
 
     /// Checks whether the work for `key` has been done, and if not, reserves the key for this transaction.
@@ -113,19 +113,27 @@ impl Requests {
     /// # Cancel safety
     /// This call is cancel safe, because nothing changes until the transaction commits.
     pub async fn begin(&self, transaction: &Transaction<'_>, key: &str, payload: Option<&[u8]>) -> PgResult<Begun> {
-        let begin = self.in_table(&BEGIN.text().replace("$2", "pg_catalog.sha256($2)"));
+        let sql = |statement: Statement| in_table(&statement.text().replace("$2", "pg_catalog.sha256($2)"), &self.0);
+        let ours = Begun::Ours(Ours { key: key.to_owned() });
         // The reservation expires at once, so a commit without `keep` leaves the key free.
-        let row = transaction.query_one(&begin, &[&key, &payload, &0.0]).await?;
-        Ok(match row.try_get("answer")? {
-            "ours" => Begun::Ours(Ours { key: key.to_owned() }),
-            "repeated" => Begun::Repeated(row.try_get("result")?),
+        if transaction.query_opt(&sql(RESERVE), &[&key, &payload, &0.0]).await?.is_some() {
+            return Ok(ours);
+        }
+
+        let Some(stored) = transaction.query_opt(&sql(LOOK_UP), &[&key, &payload]).await? else {
+            let replaced = transaction.query_one(&sql(REPLACE), &[&key, &payload, &0.0]).await?;
+            return Ok(if replaced.try_get("is_ours")? { ours } else { Begun::InProgress });
+        };
+        Ok(match stored.try_get("answer")? {
+            "repeated" => Begun::Repeated(stored.try_get("result")?),
             "not_kept" => Begun::Repeated(Vec::new()),
             "other_payload" => Begun::OtherPayload,
             _ => Begun::InProgress,
         })
     }
 
-    /// Stores the result as part of this transaction, and keeps it for `span` from now, by the server's clock.
+    /// Stores the result as part of this transaction, and keeps it for `span` from now, by the server's clock. With
+    /// `Duration::MAX`, it keeps the result for good.
     ///
     /// It fails and aborts the transaction if `ours` comes from another one, or from a savepoint that was rolled back.
     ///
@@ -142,8 +150,10 @@ impl Requests {
             return Ok(Err(TooLong { bytes: result.len() }));
         }
 
-        let keep = self.in_table(&KEEP.text());
-        if transaction.execute(&keep, &[&ours.key, &result, &span.as_secs_f64()]).await? == 0 {
+        let seconds = (span != Duration::MAX).then_some(span.as_secs_f64());
+        let kept = transaction.query_opt(&in_table(&KEEP.text(), &self.0), &[&ours.key, &result, &seconds]).await?;
+        let should_clean: Option<bool> = kept.map_or(Ok(None), |row| row.try_get("should_clean"))?;
+        if should_clean.is_none() {
             let message = "this transaction has not reserved the key, so its result is not stored; call `begin` in it";
             raise(transaction, "invalid_transaction_state", message).await?;
         }
@@ -155,13 +165,7 @@ impl Requests {
     /// # Cancel safety
     /// It is safe to repeat the call.
     pub async fn clean<C: GenericClient>(&self, client: &C) -> PgResult<u64> {
-        client.execute(&format!("DELETE FROM {} WHERE kept_until <= clock_timestamp()", self.0), &[]).await
-    }
-
-    /// Our table can have any name, so it needs other quotes where it stands in a string.
-    fn in_table(&self, statement: &str) -> String {
-        let parts: Vec<_> = statement.split("'{table}'").map(|part| part.replace("{table}", &self.0)).collect();
-        parts.join(&literal(&self.0))
+        client.execute(&format!("DELETE FROM {} WHERE kept_until <= statement_timestamp()", self.0), &[]).await
     }
 }
 

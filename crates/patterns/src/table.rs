@@ -23,6 +23,18 @@ pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''"))
 }
 
+/// Fills `{table}` in with a name from [`quoted_table`], which needs other quotes where it stands in a string.
+pub(crate) fn in_table(statement: &str, table: &str) -> String {
+    let parts: Vec<_> = statement.split("'{table}'").map(|part| part.replace("{table}", table)).collect();
+    parts.join(&literal(table))
+}
+
+/// Returns a form of `create_table.sql` as a script for `table`. The name can contain `$$`, so the block gets other quotes.
+pub(crate) fn creation_script(statement: &str, table: &str) -> String {
+    let block = statement.trim_start_matches("DO $$").trim_end_matches("$$");
+    format!("DO {};\n", literal(&in_table(block, table)))
+}
+
 /// Always fails, and aborts the caller's transaction. The server raises the error, since the driver's error type has no
 /// public constructor. `condition` is a name from <https://www.postgresql.org/docs/current/errcodes-appendix.html>.
 pub(crate) async fn raise(

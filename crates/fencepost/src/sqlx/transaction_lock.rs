@@ -112,13 +112,28 @@ pub async fn transaction_lock_in(
     wait: impl Into<Wait>,
 ) -> Result<(), Error> {
     let locks = by_key(namespace, names)?;
-    boxed(take(db, locks, wait.into())).await
+    boxed(take(db, locks, wait.into(), Turns::Growing)).await
 }
 
-pub(super) async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, wait: Wait) -> Result<(), Error> {
+/// How long each request of a wait stays in the server's queue.
+#[derive(Clone, Copy)]
+pub(super) enum Turns {
+    /// Long enough to keep a place among the other waiters.
+    Growing,
+    /// Only long enough for the server to find a deadlock, so that a dropped call soon frees its connection. This suits the
+    /// duplicates of a request, whose order doesn't matter.
+    Short,
+}
+
+pub(super) async fn take(
+    db: &mut PgConnection,
+    locks: BTreeMap<i64, LockName>,
+    wait: Wait,
+    turns: Turns,
+) -> Result<(), Error> {
     let began = BootClock.now();
     let tries_first = locks.len() == 1 || wait == Wait::Forever;
-    let mut query = if tries_first { try_in_turn(&locks) } else { wait_query(&locks, wait, Duration::ZERO) };
+    let mut query = if tries_first { try_in_turn(&locks) } else { wait_query(&locks, wait, Duration::ZERO, turns) };
     loop {
         let rows = db.fetch_all(QueryBuilder::<Postgres>::new(query).sql()).await?;
         let answer: String = rows.last().ok_or(sqlx::Error::RowNotFound)?.try_get(0)?;
@@ -128,7 +143,7 @@ pub(super) async fn take(db: &mut PgConnection, locks: BTreeMap<i64, LockName>, 
         if left == Wait::Once {
             return Err(Contention { lock: Some(busy), ..Contention::default() }.into_error().into());
         }
-        query = wait_query(&locks, left, waited);
+        query = wait_query(&locks, left, waited, turns);
     }
 }
 
@@ -158,18 +173,23 @@ fn try_in_turn(locks: &BTreeMap<i64, LockName>) -> String {
     format!("SELECT CASE {} {tries}ELSE 'taken' END", *REFUSAL)
 }
 
-fn wait_query(locks: &BTreeMap<i64, LockName>, left: Wait, waited: Duration) -> String {
+fn wait_query(locks: &BTreeMap<i64, LockName>, left: Wait, waited: Duration, turns: Turns) -> String {
     let longest = match left {
         Wait::Once => Duration::ZERO,
         Wait::AtMost(span) => span.min(LONGEST_WAIT),
         Wait::Forever => LONGEST_WAIT,
     };
-    let turn = if longest <= SHORT_WAIT { longest } else { waited.min(longest) };
-    let keys: Vec<_> = locks.keys().map(i64::to_string).collect();
     // Even the first turn is long enough for the server to find a deadlock.
+    let (turn, beyond_deadlock_check) = match turns {
+        Turns::Growing if longest <= SHORT_WAIT => (longest, "1 s"),
+        Turns::Growing => (waited.min(longest), "1 s"),
+        Turns::Short => (Duration::ZERO, "100 ms"),
+    };
+    let keys: Vec<_> = locks.keys().map(i64::to_string).collect();
     let limit = format!(
         "least('{} ms', greatest('{} ms', \
-         pg_catalog.current_setting('deadlock_timeout')::interval OPERATOR(pg_catalog.+) '1 s'))::pg_catalog.text",
+         pg_catalog.current_setting('deadlock_timeout')::interval OPERATOR(pg_catalog.+) '{beyond_deadlock_check}'\
+         ))::pg_catalog.text",
         longest.as_micros().div_ceil(1000),
         turn.as_micros().div_ceil(1000)
     );

@@ -7,16 +7,26 @@ use fencepost_core::clock::{BootClock, Clock};
 use fencepost_patterns::request_sql::{self, DEFAULT_TABLE, checked_table};
 use serde::{Serialize, de::DeserializeOwned};
 use sha2::{Digest, Sha256};
-use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Postgres};
+use sqlx::{
+    AssertSqlSafe, Connection, Executor, PgConnection, Postgres, Row,
+    postgres::{PgArguments, PgRow},
+    query::Query,
+};
 
-use super::{Error, Refusal, savepoint::Savepoint, transaction_lock};
+use super::{
+    Error, Refusal,
+    savepoint::Savepoint,
+    transaction_lock::{self, Turns},
+};
 use crate::{
     LockName, Ttl, Wait,
     cell::MAX_CELL_BYTES,
     once::{DEFAULT_RETENTION, as_work_of_transaction, encode_readable, payload_bytes},
 };
 
-static BEGIN: LazyLock<String> = LazyLock::new(|| request_sql::BEGIN.text());
+static RESERVE: LazyLock<String> = LazyLock::new(|| request_sql::RESERVE.text());
+static LOOK_UP: LazyLock<String> = LazyLock::new(|| request_sql::LOOK_UP.text());
+static REPLACE: LazyLock<String> = LazyLock::new(|| request_sql::REPLACE.text());
 static KEEP: LazyLock<String> = LazyLock::new(|| request_sql::KEEP.text());
 
 /// Runs work exactly once for `key`, inside your PostgreSQL transaction, and gives every repeated call its result.
@@ -48,7 +58,10 @@ pub fn transaction_once(key: &str) -> TransactionOnce {
     TransactionOnce { key, table, fingerprint: None, wait: Wait::Once, keep_for: DEFAULT_RETENTION }
 }
 
-/// Creates `fencepost_requests`, the table of [`transaction_once()`], unless it exists. Every host can call this at its start.
+/// Creates `fencepost_requests`, the table of [`transaction_once()`], unless it exists.
+///
+/// Call this in a migration, rather than at each start. If a schema tool ever drops the table, your calls then fail,
+/// whereas a new, empty table would let them repeat their work. It logs a warning if an existing table lacks its index.
 ///
 /// # Errors
 /// Fails with [`Error::Database`] if the table is missing and cannot be created.
@@ -68,7 +81,10 @@ pub async fn create_once_table(db: impl Executor<'_, Database = Postgres>) -> Re
 /// It is safe to repeat the call.
 pub async fn create_once_table_named(db: impl Executor<'_, Database = Postgres>, table: &str) -> Result<(), Error> {
     let table = checked_table(table).map_err(Error::Invalid)?;
-    db.execute(in_table(&request_sql::CREATE.text(), &table)).await?;
+    let script = format!("{}; {}", request_sql::CREATE.text(), request_sql::MISSING_INDEX.text());
+    for row in db.fetch_all(in_table(&script, &table)).await? {
+        tracing::warn!("{}", row.try_get::<&str, _>("warning")?);
+    }
     Ok(())
 }
 
@@ -113,8 +129,8 @@ impl TransactionOnce {
         self
     }
 
-    /// Sets how long the result is kept, from 10 ms to 365 days. The default is 24 hours. After that, the key does the
-    /// work again, so choose longer than your clients keep retrying.
+    /// Sets how long the result is kept, from 10 ms to 365 days, or with `Duration::MAX`, for good. The default is 24 hours.
+    /// After that, the key does the work again, so choose longer than your clients keep retrying.
     pub fn keep_for(mut self, span: Duration) -> Self {
         self.keep_for = span;
         self
@@ -143,8 +159,8 @@ impl TransactionOnce {
     /// - [`Error::Database`] for other failures of the database.
     ///
     /// # Cancel safety
-    /// If you drop the future, the work is rolled back before the connection's next statement. If it was just about to
-    /// return, that statement fails instead, and so does the whole transaction.
+    /// If you drop the future, the work is rolled back before the connection's next statement, and your transaction can go
+    /// on. A call that was waiting keeps the connection busy for little more than the server's `deadlock_timeout`.
     pub async fn run<T: Serialize + DeserializeOwned, E: From<Error>>(
         self,
         db: &mut PgConnection,
@@ -152,17 +168,14 @@ impl TransactionOnce {
     ) -> Result<T, E> {
         let call = self.checked(db)?;
         let savepoint = Savepoint::begin(db).await.map_err(Error::from)?;
-        let outcome = async {
-            match call.begin(savepoint.db).await? {
-                Begun::Repeated(stored) => Ok(call.decode(&stored)?),
-                Begun::Ours => {
-                    let done = as_work_of_transaction(work(savepoint.db)).await?;
-                    call.keep(savepoint.db, call.encode(&done)).await?;
-                    Ok(done)
-                }
+        let outcome = match call.begin(savepoint.db).await {
+            Ok(Begun::Ours) => call.work_and_keep(savepoint.db, work).await,
+            Ok(Begun::Repeated(stored)) => {
+                savepoint.roll_back().await.map_err(Error::from)?; // which frees the key's advisory lock
+                return Ok(call.decode(&stored)?);
             }
-        }
-        .await;
+            Err(error) => Err(error.into()),
+        };
 
         if outcome.is_ok() {
             savepoint.release().await.map_err(Error::from)?;
@@ -175,7 +188,10 @@ impl TransactionOnce {
     fn checked(self, db: &PgConnection) -> Result<Call, Error> {
         let key = LockName::called("key", &self.key).map_err(invalid)?;
         let table = checked_table(&self.table).map_err(Error::Invalid)?;
-        let seconds = Ttl::called("time to keep the result", self.keep_for).map_err(invalid)?.get().as_secs_f64();
+        let seconds = match self.keep_for {
+            Duration::MAX => None,
+            span => Some(Ttl::called("time to keep the result", span).map_err(invalid)?.get().as_secs_f64()),
+        };
         if !db.is_in_transaction() {
             let message = "no transaction is open that sqlx knows of, so the work has not run; call `begin` first";
             return Err(Error::Invalid(message.to_owned()));
@@ -191,28 +207,27 @@ struct Call {
     table: String,
     fingerprint: Option<[u8; 32]>,
     wait: Wait,
-    seconds: f64,
+    /// `None` keeps the key for good.
+    seconds: Option<f64>,
 }
 
 impl Call {
     async fn begin(&self, db: &mut PgConnection) -> Result<Begun, Error> {
         let began = BootClock.now();
+        let reserve = self.query(&RESERVE).bind(self.fingerprint).bind(self.seconds);
+        if reserve.fetch_optional(&mut *db).await.map_err(|error| self.explain(error))?.is_some() {
+            return Ok(Begun::Ours);
+        }
         loop {
-            let begin = sqlx::query_as(in_table(&BEGIN, &self.table));
-            let begin = begin.bind(self.key.as_str()).bind(self.fingerprint).bind(self.seconds);
-            let (answer, stored, wait_for): (String, Option<Vec<u8>>, Option<String>) =
-                begin.fetch_one(&mut *db).await.map_err(|error| self.explain(error))?;
-            match answer.as_str() {
-                "ours" => return Ok(Begun::Ours),
-                "repeated" => return Ok(Begun::Repeated(stored.unwrap_or_default())),
-                "other_payload" => return Err(Error::Refused(Refusal::OtherPayload)),
-                "not_kept" => return Err(Error::Refused(Refusal::ResultNotKept)),
-                "nested" => {
-                    let message = "this call is inside the work of its own key, so it has not run; give it another key";
-                    return Err(Error::Invalid(message.to_owned()));
-                }
-                _ => self.wait_for(db, wait_for, self.wait.left_after(BootClock.now().since(began))).await?,
+            if let Some(stored) = self.query(&LOOK_UP).bind(self.fingerprint).fetch_optional(&mut *db).await? {
+                return read_stored(&stored).map(Begun::Repeated);
             }
+            let replaced = self.query(&REPLACE).bind(self.fingerprint).bind(self.seconds).fetch_one(&mut *db).await?;
+            if replaced.try_get("is_ours")? {
+                return Ok(Begun::Ours);
+            }
+            let left = self.wait.left_after(BootClock.now().since(began));
+            self.wait_for(db, replaced.try_get("wait_for")?, left).await?;
         }
     }
 
@@ -221,16 +236,26 @@ impl Call {
         let Some(lock) = lock.and_then(|lock| lock.parse().ok()).filter(|_| left != Wait::Once) else {
             return Err(Error::Refused(Refusal::InProgress));
         };
-        match transaction_lock::take(db, BTreeMap::from([(lock, self.key.clone())]), left).await {
+        match transaction_lock::take(db, BTreeMap::from([(lock, self.key.clone())]), left, Turns::Short).await {
             Err(Error::Busy(_)) => Err(Error::Refused(Refusal::InProgress)),
             waited => waited,
         }
     }
 
+    async fn work_and_keep<T: Serialize + DeserializeOwned, E: From<Error>>(
+        &self,
+        db: &mut PgConnection,
+        work: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let done = as_work_of_transaction(work(db)).await?;
+        self.keep(db, self.encode(&done)).await?;
+        Ok(done)
+    }
+
     async fn keep(&self, db: &mut PgConnection, result: Option<Vec<u8>>) -> Result<(), Error> {
-        let keep = sqlx::query_scalar(in_table(&KEEP, &self.table));
-        let keep = keep.bind(self.key.as_str()).bind(result).bind(self.seconds);
-        let Some(should_clean) = keep.fetch_optional(&mut *db).await.map_err(|error| self.explain(error))? else {
+        let keep = self.query(&KEEP).bind(result).bind(self.seconds);
+        let kept = keep.fetch_optional(&mut *db).await.map_err(|error| self.explain(error))?;
+        let Some(should_clean) = kept.map_or(Ok(None), |row| row.try_get("should_clean"))? else {
             let message = "the work has ended the transaction, so its result is not stored; if it has committed, later \
                            calls are refused rather than repeat it; leave the commit to the caller";
             return Err(Error::Invalid(message.to_owned()));
@@ -239,6 +264,11 @@ impl Call {
             db.execute(in_table(&request_sql::CLEAN.text(), &self.table)).await?;
         }
         Ok(())
+    }
+
+    /// Returns a shared statement, with the key as its first parameter.
+    fn query(&self, statement: &str) -> Query<'static, Postgres, PgArguments> {
+        sqlx::query(in_table(statement, &self.table)).bind(self.key.as_str())
     }
 
     /// Returns `None`, with a warning, for a result that cannot be stored.
@@ -266,7 +296,7 @@ impl Call {
     fn explain(&self, error: sqlx::Error) -> Error {
         Error::Invalid(match error.as_database_error().and_then(|reply| reply.code()).as_deref() {
             Some("42P01" | "3F000") => format!(
-                "the table {} does not exist, so the work has not run; create it with `create_once_table`",
+                "the table {} does not exist, so the work has not run; call `create_once_table` in a migration",
                 self.table
             ),
             Some("25P02") => "the work has caught a database error, so it is rolled back, and the key is free; return \
@@ -274,6 +304,19 @@ impl Call {
                 .to_owned(),
             _ => return error.into(),
         })
+    }
+}
+
+/// Returns the result in a row of `look_up.sql`, or the refusal.
+fn read_stored(row: &PgRow) -> Result<Vec<u8>, Error> {
+    match row.try_get("answer")? {
+        "repeated" => Ok(row.try_get("result")?),
+        "other_payload" => Err(Error::Refused(Refusal::OtherPayload)),
+        "not_kept" => Err(Error::Refused(Refusal::ResultNotKept)),
+        _ => {
+            let message = "this call is inside the work of its own key, so it has not run; give it another key";
+            Err(Error::Invalid(message.to_owned()))
+        }
     }
 }
 

@@ -31,7 +31,8 @@ use super::{
 };
 use crate::{
     atomic::postgres::PgResult,
-    table::{literal, quoted_table},
+    fenced::postgres::one_line,
+    table::{creation_script, literal, quoted_table},
 };
 
 /// A table of rate limits, with one row per key. The [module](self) has an example.
@@ -93,7 +94,8 @@ impl<S: ToStatement + Send + Sync> Rates<S> {
 
     /// Returns the SQL that creates the table, which is safe to run again.
     pub fn script(&self) -> String {
-        format!("CREATE TABLE IF NOT EXISTS {} (key text PRIMARY KEY, due timestamptz NOT NULL);\n", self.table)
+        let definition = "CREATE TABLE {table} (key text PRIMARY KEY, due timestamptz NOT NULL)";
+        creation_script(&one_line(include_str!("../create_table.sql")).replace("{definition}", definition), &self.table)
     }
 
     /// Asks whether `count` requests for `key` are allowed now, and if so counts them all.

@@ -1,5 +1,7 @@
+import fencepost.OnceKeys;
 import java.util.ArrayList;
 import java.util.List;
+import javax.sql.DataSource;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
@@ -12,9 +14,9 @@ abstract class SpringApplication {
         AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
         context.register(Database.class, InsideTransfers.class, Provider.class, Orders.class);
         context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Payments.class);
-        context.register(KeyConfiguration.class);
         List.of(furtherBeans).forEach(context::register);
         context.refresh();
+        Callbacks.unchecked(() -> new OnceKeys().createOnceTable(context.getBean(DataSource.class))); // a migration
         return context;
     }
 

@@ -16,6 +16,7 @@ import org.junit.jupiter.api.Test;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.orm.jpa.vendor.EclipseLinkJpaVendorAdapter;
+import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.TransactionTimedOutException;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
@@ -90,6 +91,24 @@ final class SpringOnceChecks extends OrmChecks {
     void eclipseLink() throws Exception {
         useJpa(new EclipseLinkJpaVendorAdapter(), Map.of("eclipselink.weaving", "false"));
         undoEntities();
+    }
+
+    /** These settings drop tables, but only those of entities. */
+    @Test
+    void schemaTools() throws Exception {
+        inTransaction(() -> call("a", () -> write(1)));
+        for (String action : List.of("update", "create", "create-drop")) {
+            useJpa(new HibernateJpaVendorAdapter(), Map.of("hibernate.hbm2ddl.auto", action,
+                    "hibernate.dialect", "org.hibernate.dialect.PostgreSQLDialect"));
+            entities.getEntityManagerFactory().close();
+        }
+        assertNull(Shop.send("SELECT to_regclass('accounts')"));
+        useJpa(new EclipseLinkJpaVendorAdapter(),
+                Map.of("eclipselink.weaving", "false", "eclipselink.ddl-generation", "drop-and-create-tables"));
+
+        inTransaction(() -> call("a", () -> write(2)));
+        assertNull(balances());
+        assertEquals("1", TransactionOnceChecks.entries());
     }
 
     @Test

@@ -14,6 +14,7 @@ import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
+import java.time.temporal.ChronoUnit;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.concurrent.CompletableFuture;
@@ -23,6 +24,10 @@ import org.junit.jupiter.api.Test;
 /** transactionOnce on plain JDBC, beyond the shared cases. */
 final class TransactionOnceChecks {
     private static final Options NOW = Options.tryOnce();
+    private static final String OLD_KEY =
+            "INSERT INTO fencepost_requests VALUES ('old', NULL, '1', now() - interval '1 h')";
+    /** One call in 32 removes old keys, so this many fail to do so once in 10^9 runs. */
+    private static final int MANY = 650;
 
     private final Fencepost locks = Processes.openClient();
     private final OnceKeys keys = new OnceKeys();
@@ -71,6 +76,58 @@ final class TransactionOnceChecks {
             });
             assertThrows(InterruptedException.class, () -> call(retry, "b", Shop.WAIT, insert(4)));
         }
+    }
+
+    /** The first caller rolls back, so the waiter gets the key. Its transaction is still open when the third calls. */
+    @Test
+    void failureAfterWait() throws Exception {
+        keys.createOnceTable(pool);
+        try (Connection first = Shop.begin(Shop.URL); Connection retry = Shop.begin(Shop.URL)) {
+            call(first, "a", NOW, insert(1));
+            Future<?> waiter = Threads.onAnotherThread(() -> assertThrows(ArithmeticException.class,
+                    () -> call(retry, "a", Shop.WAIT, own -> insert(2).run(own) + Math.toIntExact(Long.MAX_VALUE))));
+            Threads.eventually(Shop::hasWaiter);
+            first.rollback();
+            waiter.get();
+
+            call(first, "a", NOW, insert(3));
+            first.commit();
+            call(retry, "a", NOW, null);
+            assertEquals("0", Shop.send("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"));
+        }
+        assertEquals("3", entries());
+    }
+
+    /** With autosave, the driver revives the transaction after the rollback to the missing savepoint has failed. */
+    @Test
+    void workThatCannotBeUndone() throws Exception {
+        keys.createOnceTable(pool);
+        try (Connection db = Shop.begin(Shop.URL + "&autosave=always")) {
+            Shop.ask(db, "SAVEPOINT earlier");
+            assertThrows(InvalidRequestException.class,
+                    () -> call(db, "a", NOW, own -> Shop.ask(own, "ROLLBACK TO earlier") + insert(1).run(own)));
+            assertThrows(SQLException.class, db::commit);
+        }
+        try (Connection db = Shop.begin(Shop.URL)) {
+            assertThrows(InvalidRequestException.class, () -> call(db, "a", NOW,
+                    own -> Shop.ask(own, "DELETE FROM fencepost_requests") + insert(2).run(own)));
+            Threads.failureOf(Threads.onAnotherThread(db::commit));
+        }
+        assertEquals("", entries());
+    }
+
+    @Test
+    void keptForGood() throws Exception {
+        keys.createOnceTable(pool);
+        Options forGood = NOW.keepFor(ChronoUnit.FOREVER.getDuration());
+        try (Connection db = Shop.begin(Shop.URL)) {
+            assertEquals(call(db, "a", forGood, insert(1)), call(db, "a", NOW, insert(2)));
+            assertEquals("infinity", Shop.ask(db, "SELECT kept_until FROM fencepost_requests"));
+            Options tooLong = NOW.keepFor(Duration.ofDays(366));
+            assertThrows(InvalidRequestException.class, () -> call(db, "b", tooLong, insert(3)));
+        }
+        assertTrue(assertThrows(InvalidRequestException.class, () -> locks.once("a", int.class, forGood, lease -> 1))
+                .getMessage().contains("at most 365 days"));
     }
 
     /** If the savepoints of the threads interleaved, a failure would undo the work of another. */
@@ -152,19 +209,38 @@ final class TransactionOnceChecks {
         }
     }
 
-    /** One call in eight cleans up, so 200 calls fail to do so once in 10^11 runs. */
     @Test
     void oldKeys() throws Exception {
         keys.createOnceTable(pool);
-        Shop.send("INSERT INTO fencepost_requests VALUES ('old', NULL, '1', now() - interval '1 hour')");
-        try (Connection db = Shop.begin(Shop.URL)) {
-            for (int key = 0; key < 200; key++) {
-                call(db, "key/" + key, NOW.keepFor(Duration.ofDays(7)), own -> "");
-            }
-            db.commit();
-        }
-        assertEquals("200 true", Shop.send("SELECT count(*) || ' ' || bool_and(kept_until > now() + '6 days') "
+        Shop.send(OLD_KEY);
+        commitManyKeys(Shop.URL);
+        assertEquals(MANY + " true", Shop.send("SELECT count(*) || ' ' || bool_and(kept_until > now() + '6 days') "
                 + "FROM fencepost_requests"));
+    }
+
+    /** The statement catches most errors itself, but not that of a role which may not run it. */
+    @Test
+    void failedPruning() throws Exception {
+        keys.createOnceTable(pool);
+        Shop.send(OLD_KEY + "; CREATE ROLE pruner LOGIN; GRANT ALL ON fencepost_requests TO pruner; "
+                + "REVOKE USAGE ON LANGUAGE plpgsql FROM PUBLIC");
+        for (String mode : List.of("never", "always", "conservative")) {
+            commitManyKeys(Shop.URL.replace("user=tests", "user=pruner") + "&autosave=" + mode);
+        }
+        assertEquals(Integer.toString(3 * MANY + 1), Shop.send("SELECT count(*) FROM fencepost_requests"));
+
+        Shop.send("CREATE FUNCTION hang_up() RETURNS trigger LANGUAGE plpgsql AS "
+                + "'BEGIN PERFORM pg_terminate_backend(pg_backend_pid()), pg_sleep(60); END'; "
+                + "CREATE TRIGGER hang_up BEFORE DELETE ON fencepost_requests EXECUTE FUNCTION hang_up()");
+        assertEquals("57P01", assertThrows(SQLException.class, () -> commitManyKeys(Shop.URL)).getSQLState());
+    }
+
+    /** The test reads the warning. */
+    @Test
+    void missingIndex() throws Exception {
+        keys.table("whole").createOnceTable(pool);
+        Shop.send("CREATE TABLE fencepost_requests (LIKE whole, PRIMARY KEY (key))");
+        keys.createOnceTable(pool);
     }
 
     /** A retry follows each cut, wherever it comes. */
@@ -172,7 +248,7 @@ final class TransactionOnceChecks {
     void cuts() throws Exception {
         keys.createOnceTable(pool);
         Wire wire = new Wire();
-        int requests = 5; // three are ours, beside the work's statement and the commit
+        int requests = 4; // two are ours, beside the work's statement and the commit
         int entry = 0;
         for (int request = 1; request <= requests; request++) {
             for (Wire.Cut cut : Wire.Cut.values()) {
@@ -190,9 +266,26 @@ final class TransactionOnceChecks {
         assertEquals(entry + " " + entry, Shop.send("SELECT count(*) || ' ' || count(DISTINCT entry) FROM ledger"));
 
         try (Connection db = Shop.begin(wire.url)) {
+            int fewest = Integer.MAX_VALUE; // since some calls also remove old keys
+            for (int order = 0; order < 8; order++) {
+                wire.cutAt(0, null);
+                placeOrder(db, ++entry);
+                fewest = Math.min(fewest, wire.requests.get());
+            }
+            assertEquals(requests, fewest);
+
             wire.cutAt(0, null);
-            placeOrder(db, 0);
-            assertEquals(requests, wire.requests.get());
+            placeOrder(db, entry);
+            assertEquals(requests - 1, wire.requests.get(), "a repeat");
+        }
+    }
+
+    private void commitManyKeys(String url) throws Exception {
+        try (Connection db = Shop.begin(url)) {
+            for (int key = 0; key < MANY; key++) {
+                call(db, url + key, NOW.keepFor(Duration.ofDays(7)), own -> "");
+            }
+            db.commit();
         }
     }
 

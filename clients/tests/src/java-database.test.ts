@@ -1,5 +1,6 @@
 // How the Java client uses a database, beyond the shared cases. The assertions are in the classes of ../drivers.
 
+import assert from "node:assert/strict";
 import { once } from "node:events";
 import { chmodSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { connect } from "node:net";
@@ -29,6 +30,11 @@ const WITH_JDBC = {
   "HeldLeaseChecks.overlaps": "calls that overlap under one lease lose no update",
   "HeldLeaseChecks.refusals": "fenced refuses a nested call, and a lease that cannot protect the rows",
   "HeldLeaseChecks.lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
+  "OnceSequenceChecks.sequences": "after any sequence of transactionOnce, exactly the acknowledged work commits",
+  "TransactionOnceChecks.failureAfterWait": "transactionOnce frees its key if the work fails after a wait",
+  "TransactionOnceChecks.workThatCannotBeUndone": "failed work that transactionOnce cannot undo never commits",
+  "TransactionOnceChecks.keptForGood": "transactionOnce can keep a key for good, and once refuses to",
+  "TransactionOnceChecks.failedPruning": "removing old keys fails transactionOnce only if the transaction is lost",
   "TransactionOnceChecks.crowd": "transactionOnce places each order once for a crowd that also rolls back",
   "TransactionOnceChecks.cuts": "transactionOnce places an order once, wherever its connection is cut",
   "TransactionOnceChecks.waits": "transactionOnce waits longer than the driver's timeout, but not after an interrupt",
@@ -51,6 +57,8 @@ const WITH_SPRING = {
   "OrmChecks.wireWithHibernate": "fenced needs three requests with Hibernate too, and survives a cut at each",
   "OrmChecks.sharedCache": "no second-level cache answers the work of fenced",
   "OrmChecks.managerWithSettings": "the work of fenced keeps what the transaction manager has set for it",
+  "SpringOnceSequenceChecks.sequences": "after any sequence of transactionOnce, exactly the acknowledged work commits",
+  "SpringOnceChecks.schemaTools": "the schema tools of Hibernate and EclipseLink keep the keys of transactionOnce",
   "SpringOnceChecks.callbacks": "failed work of transactionOnce publishes no event, and lets its caller commit",
   "SpringOnceChecks.wrongTransactions": "transactionOnce refuses a transaction that nobody will commit",
   "SpringOnceChecks.hibernate": "failed work of transactionOnce leaves none of Hibernate's writes",
@@ -61,29 +69,52 @@ const WITH_SPRING = {
 
 describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
   for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_JDBC })) {
-    it(`java: with JDBC, ${promise} (${check})`, (test) => runCheck(test, check, { libraries: JDBC }));
+    it(`java: with JDBC, ${promise} (${check})`, async (test) => {
+      await runCheck(test, check, { libraries: JDBC });
+    });
   }
   for (const [check, promise] of Object.entries({ ...WITH_BOTH, ...WITH_SPRING })) {
-    it(`java: with Spring, ${promise} (${check})`, (test) => runCheck(test, check, { libraries: SPRING }));
+    it(`java: with Spring, ${promise} (${check})`, async (test) => {
+      await runCheck(test, check, { libraries: SPRING });
+    });
   }
 
-  it("java: transactionOnce hashes or refuses a large payload in little memory (PayloadChecks.sizes)", (test) =>
-    runCheck(test, "PayloadChecks.sizes", { flags: ["-Xmx256m"], libraries: JDBC }));
+  it("java: transactionOnce hashes or refuses a large payload in little memory (PayloadChecks.sizes)", async (test) => {
+    await runCheck(test, "PayloadChecks.sizes", { flags: ["-Xmx256m"], libraries: JDBC });
+  });
+
+  it("java: createOnceTable prints the statement that adds a missing index (TransactionOnceChecks.missingIndex)", async (test) => {
+    const { stderr } = await runCheck(test, "TransactionOnceChecks.missingIndex", { libraries: JDBC });
+    assert.deepEqual(stderr.match(/(?<=CREATE INDEX CONCURRENTLY ON )\S+/g), ['"fencepost_requests"']);
+  });
+
+  // The other cases use the oldest version that the manual names.
+  const { NEW_PGJDBC } = process.env;
+  const withNewDriver = { skip: !NEW_PGJDBC && "needs scripts/testing/test-clients --all" };
+  for (const [libraries, checks] of [
+    [JDBC, { ...WITH_BOTH, ...WITH_JDBC }],
+    [SPRING, WITH_SPRING],
+  ] as const) {
+    for (const [check, promise] of Object.entries(checks)) {
+      it(`java: with the newest pgjdbc, ${promise} (${check})`, withNewDriver, async (test) => {
+        await runCheck(test, check, { libraries, driver: NEW_PGJDBC });
+      });
+    }
+  }
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
-  it(
-    "java: a loss during the commit of fenced does not hide its outcome from a virtual thread (HeldLeaseChecks.lossDuringCommit)",
-    { skip },
-    (test) =>
-      runCheck(test, "HeldLeaseChecks.lossDuringCommit", {
-        java: process.env.NEW_JAVA,
-        flags: ["-Dvirtual=true"],
-        libraries: JDBC,
-      }),
-  );
+  it("java: a loss during the commit of fenced does not hide its outcome from a virtual thread (HeldLeaseChecks.lossDuringCommit)", {
+    skip,
+  }, async (test) => {
+    await runCheck(test, "HeldLeaseChecks.lossDuringCommit", {
+      java: process.env.NEW_JAVA,
+      flags: ["-Dvirtual=true"],
+      libraries: JDBC,
+    });
+  });
 });
 
-async function runCheck(test: TestContext, check: string, jvm: Jvm): Promise<void> {
+async function runCheck(test: TestContext, check: string, jvm: Jvm) {
   const servers = new Servers(test);
   const [redis, postgres] = await Promise.all([servers.redis(), servers.postgres()]);
   symlinkSync(`${process.env.FENCEPOST}`, `${servers.folder}/fencepost`);
@@ -93,7 +124,7 @@ async function runCheck(test: TestContext, check: string, jvm: Jvm): Promise<voi
     DATABASE_URL: postgres.url,
     POOLER_URL: /tenants|schemas/.test(check) ? await startPooler(test, postgres) : undefined,
   };
-  await junit(test, check, { ...jvm, env });
+  return junit(test, check, { ...jvm, env });
 }
 
 /** Starts PgBouncer in transaction mode, and returns the URL for the role `shop`. */

@@ -9,13 +9,16 @@ export interface Jvm {
   flags?: string[];
   /** The libraries besides the client and JUnit. */
   libraries?: string[];
+  /** A jar that replaces Debian's pgjdbc. */
+  driver?: string | undefined;
   env?: NodeJS.ProcessEnv;
 }
 
 /** `check` has the form Class.method, and must be in the test's name, so that `./test Class.method` finds it. */
-export function junit(test: TestContext, check: string, { java = "java", flags = [], libraries = [], env }: Jvm = {}) {
+export function junit(test: TestContext, check: string, jvm: Jvm = {}) {
+  const { java = "java", flags = [], libraries = [], driver, env } = jvm;
   assert(test.name.includes(check), `add ${check} to the name of this test`);
-  const classPath = ["classes", "lib/*", "jupiter/*", ...libraries].join(":");
+  const classPath = ["classes", ...(driver ? [driver] : []), "lib/*", "jupiter/*", ...libraries].join(":");
   const args = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", ...flags, "-cp", classPath];
   const options = { env: { ...process.env, ...env }, timeout: 180_000, killSignal: "SIGKILL" } as const;
   return run(java, [...args, "JUnit", check.replace(".", "#")], options);

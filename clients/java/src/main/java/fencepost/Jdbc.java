@@ -22,6 +22,10 @@ import java.util.stream.Stream;
 
 /** Sends our own statements through the user's connection, and finds the server's errors below those of an ORM. */
 final class Jdbc {
+    /** The server runs the query of such a cursor at the commit, which then fails. */
+    static final String FORBID_COMMIT = "DECLARE fencepost_failed CURSOR WITH HOLD FOR "
+            + "SELECT pg_catalog.current_setting('the transaction has failed')";
+
     /** Causes can form a cycle. */
     private static final int MAX_CAUSES = 100;
     private static final long CHECK_INTERRUPT_MS = 250;

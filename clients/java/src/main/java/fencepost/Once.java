@@ -13,6 +13,10 @@ record Once(
     <T, E extends Exception> T run(String key, Type type, Options options, Work<T, E> work)
             throws E, InterruptedException {
         options.refuseManualCheck("once");
+        if (options.keepsForGood()) {
+            throw new InvalidRequestException("once keeps a result for at most 365 days, so the work has not run; pass "
+                    + "a shorter keepFor, or use transactionOnce, which can keep a key for good");
+        }
         TransactionCheck.beforeOnce(key, options);
         codec.checkType(type); // before the work has had its effect
 

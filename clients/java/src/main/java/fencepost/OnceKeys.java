@@ -11,11 +11,11 @@ import javax.sql.DataSource;
 /**
  * Does work exactly once for each key, inside your own PostgreSQL transaction. The key and the result are rows of that
  * transaction, so they commit or roll back with the work, and no crash, pause or lost reply can repeat it. You need no
- * store. Create one object, and share it between threads.
+ * store, only a table that you {@linkplain #createOnceTable(Connection) create in a migration}. Create one object, and
+ * share it between threads.
  *
  * <pre>{@code
  * OnceKeys keys = new OnceKeys();
- * keys.createOnceTable(dataSource);
  *
  * connection.setAutoCommit(false);
  * long order = keys.transactionOnce(connection, key, Long.class, options, db -> insertOrder(db));
@@ -63,7 +63,7 @@ public final class OnceKeys {
         return new OnceKeys(table, gson, Objects.requireNonNull(objectMapper));
     }
 
-    /** Creates the table unless it exists. All your hosts can call this at each start, even at the same time. */
+    /** Like the form for a {@code Connection}, on one from this pool, which it commits. */
     public void createOnceTable(DataSource pool) throws SQLException {
         try (Connection connection = pool.getConnection()) {
             createOnceTable(connection);
@@ -73,10 +73,18 @@ public final class OnceKeys {
         }
     }
 
-    /** Like the form for a {@code DataSource}, but leaves any commit to you, as in a migration. */
+    /**
+     * Creates the table unless it exists, and leaves any commit to you. If an existing table lacks its index, this logs
+     * a warning with the statement that adds it.
+     *
+     * <p>Call it in a migration, and not when your program starts. Otherwise a table that somebody has dropped would
+     * come back empty, and retries would repeat their work without any error.
+     */
     public void createOnceTable(Connection connection) throws SQLException {
         TransactionOnce.requirePostgres(connection);
         Jdbc.query(connection, TransactionOnce.withTable(Sql.ONCE_CREATE, table), List.of());
+        String check = TransactionOnce.withTable(Sql.ONCE_MISSING_INDEX, table);
+        Jdbc.query(connection, check, List.of()).values().forEach(Log::warn);
     }
 
     /**
@@ -84,7 +92,7 @@ public final class OnceKeys {
      * so for {@code key}. In that case it returns the stored result. The options can have a wait timeout,
      * {@link Options#payload} and {@link Options#keepFor}, and results and errors are those of {@link Fencepost#once}.
      *
-     * <p>If the work fails, its writes are rolled back, and your transaction can go on.
+     * <p>If the work fails or the wait is interrupted, the call is rolled back, and your transaction can go on.
      *
      * @throws BusyException if another transaction still had the key when the wait timeout expired
      * @throws InvalidRequestException if no transaction is open, or the table is missing

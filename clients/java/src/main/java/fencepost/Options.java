@@ -158,7 +158,11 @@ public final class Options {
         return with("priority", new JsonPrimitive(priority));
     }
 
-    /** Sets how long {@code once} keeps the result, after which the work can run again. The default is 24 hours. */
+    /**
+     * Sets how long {@code once} or {@code transactionOnce} keeps the result, after which the work can run again. It
+     * can be 10 ms to 365 days, and the default is 24 hours. {@code transactionOnce} also takes
+     * {@code ChronoUnit.FOREVER.getDuration()}, which keeps the key for good.
+     */
     public Options keepFor(Duration time) {
         return with("keep_for", span(time));
     }
@@ -310,6 +314,11 @@ public final class Options {
 
     JsonObject toFields() {
         return fields.deepCopy();
+    }
+
+    /** The milliseconds of {@code FOREVER} don't fit a long, so {@link #span} gives the largest one. */
+    boolean keepsForGood() {
+        return millis("keep_for").orElse(0L) == Long.MAX_VALUE;
     }
 
     /** Returns a time that is set. */

@@ -11,6 +11,8 @@ import java.util.List;
  * write its entities.
  */
 final class SpringSavepoint {
+    static final SpringSavepoint OUTSIDE_SPRING = new SpringSavepoint(null, null);
+
     private static final String HOLDER = "transaction.support.ResourceHolderSupport";
     private static final int ROLLED_BACK = 1;
 
@@ -30,9 +32,8 @@ final class SpringSavepoint {
     static SpringSavepoint of(Connection connection) {
         Spring spring = Spring.findWithJdbc(connection);
         Object holder = spring == null || !spring.isInTransaction() ? null : holderOf(spring, connection);
-        SpringSavepoint savepoint = new SpringSavepoint(holder == null ? null : spring, holder);
         if (holder == null) {
-            return savepoint;
+            return OUTSIDE_SPRING;
         }
         if (!spring.isOfTransaction(holder) || spring.hasTransactionEnded()) {
             throw new InvalidRequestException("Spring has no transaction on this DataSource that is still to commit, "
@@ -40,6 +41,7 @@ final class SpringSavepoint {
                     + "in a listener, with the propagation REQUIRES_NEW");
         }
 
+        SpringSavepoint savepoint = new SpringSavepoint(spring, holder);
         for (Object resource : spring.resources()) {
             if (EntityManagers.isHolder(resource)) {
                 ManagedEntities.of(spring, resource).ifPresent(savepoint.contexts::add);

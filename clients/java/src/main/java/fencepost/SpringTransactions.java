@@ -17,9 +17,6 @@ public final class SpringTransactions {
     private static final int UNKNOWN = 2;
     /** The number of callbacks that our commit always registers. Any further callback is the program's. */
     private static final int OWN_CALLBACKS = 2;
-    /** The server runs the query of such a cursor at the commit, which then fails. */
-    private static final String FORBID_COMMIT = "DECLARE fencepost_failed CURSOR WITH HOLD FOR "
-            + "SELECT pg_catalog.current_setting('the transaction has failed')";
 
     final DataSource pool;
 
@@ -232,7 +229,7 @@ public final class SpringTransactions {
                 failure = !Jdbc.has(error, "25P02") ? error : new FencepostException("aborted", "a statement of a "
                         + "beforeCompletion callback has failed, so nothing was committed; see Spring's log", error);
                 try {
-                    Jdbc.query(connection, "ROLLBACK; BEGIN; " + FORBID_COMMIT, List.of());
+                    Jdbc.query(connection, "ROLLBACK; BEGIN; " + Jdbc.FORBID_COMMIT, List.of());
                 } catch (SQLException isBroken) {
                     failure.addSuppressed(isBroken);
                 }

@@ -8,7 +8,6 @@ import com.google.gson.JsonParser;
 import java.lang.reflect.Type;
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.sql.Statement;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.HexFormat;
@@ -21,19 +20,17 @@ import java.util.concurrent.locks.ReentrantLock;
 
 /**
  * One call of {@link OnceKeys#transactionOnce}. Inside a savepoint, it reserves the key, does the work, and stores the
- * result. crates/patterns/src/requests explains the statements, and tests/database-cases has the outcomes.
+ * result. crates/patterns/src/request_sql.rs explains the steps, and tests/database-cases has the outcomes.
  */
 final class TransactionOnce {
-    // The server finds the innermost savepoint of a name, so nested calls can share it.
-    private static final String SAVEPOINT = "SAVEPOINT fencepost_once";
-    private static final String RELEASE = "RELEASE SAVEPOINT fencepost_once";
-    private static final String ROLLBACK = "ROLLBACK TO SAVEPOINT fencepost_once";
     // The limits of all languages.
     private static final int MAX_RESULT_BYTES = 256 * 1024;
     private static final long MIN_KEEP_MS = 10;
     private static final long MAX_KEEP_MS = TimeUnit.DAYS.toMillis(365);
     /** A call waits at least this long for its turn. Without a limit, it would deadlock with work that awaits it. */
     private static final long MIN_TURN_MS = 10_000;
+    private static final Map<String, String> OURS = Map.of("answer", "ours");
+    private static final Map<String, String> BUSY = Map.of("answer", "busy");
     /** Savepoints nest, so the threads that share a connection must take turns. */
     private static final Map<Object, ReentrantLock> TURNS = Collections.synchronizedMap(new WeakHashMap<>());
 
@@ -43,8 +40,9 @@ final class TransactionOnce {
     private final Type type;
     private final Options options;
     /** Null without a payload. */
-    private final byte[] fingerprint;
-    private final double keepSeconds;
+    private final String fingerprint;
+    /** Null if the key is kept for good. */
+    private final Double keepSeconds;
     private final Stopwatch began = new Stopwatch();
 
     TransactionOnce(String table, JsonCodec codec, String key, Type type, Options options) {
@@ -58,8 +56,9 @@ final class TransactionOnce {
         if (!Set.of("keep_for").containsAll(options.toFields().keySet())) {
             throw new InvalidRequestException(
                     "transactionOnce has no lease, so pass only a wait timeout, payload and keepFor");
-        } else if (keepMs < MIN_KEEP_MS || keepMs > MAX_KEEP_MS) {
-            throw new InvalidRequestException("keepFor must be between 10 ms and 365 days");
+        } else if (!options.keepsForGood() && (keepMs < MIN_KEEP_MS || keepMs > MAX_KEEP_MS)) {
+            throw new InvalidRequestException("keepFor must be between 10 ms and 365 days; to keep the key for good, "
+                    + "pass ChronoUnit.FOREVER.getDuration()");
         }
         codec.checkType(type);
 
@@ -67,8 +66,8 @@ final class TransactionOnce {
         this.codec = codec;
         this.type = type;
         this.options = options;
-        this.fingerprint = codec.payloads.fingerprint(options.payload());
-        this.keepSeconds = keepMs / 1000.0;
+        this.fingerprint = asText(codec.payloads.fingerprint(options.payload()));
+        this.keepSeconds = options.keepsForGood() ? null : keepMs / 1000.0;
     }
 
     static String withTable(String statement, String table) {
@@ -92,9 +91,10 @@ final class TransactionOnce {
         }
         try {
             SpringSavepoint spring = SpringSavepoint.of(connection);
-            Map<String, String> reply = begin(connection);
+            Savepoint savepoint = new Savepoint(connection, turn.getHoldCount());
+            Map<String, String> reply = begin(connection, savepoint);
             if (reply.get("answer").equals("ours")) {
-                return workAndKeep(connection, spring, work);
+                return workAndKeep(connection, savepoint, spring, work);
             }
             return codec.read(key, storedResult(reply), type);
         } finally {
@@ -102,48 +102,54 @@ final class TransactionOnce {
         }
     }
 
-    /** Returns the reply of begin.sql. Only if its answer is {@code ours} does the savepoint stay. */
-    private Map<String, String> begin(Connection connection) throws SQLException, InterruptedException {
-        String script = SAVEPOINT + "; " + withTable(Sql.ONCE_BEGIN, table);
-        List<Object> values = Arrays.asList(key, asText(fingerprint), keepSeconds);
-        while (true) {
-            Map<String, String> reply;
-            try {
-                reply = Jdbc.query(connection, script, values);
-            } catch (SQLException error) {
-                throw explainBegin(connection, error);
+    /** Returns the reply of {@link #reserve}. Only if the key is ours does the savepoint stay. */
+    private Map<String, String> begin(Connection connection, Savepoint savepoint)
+            throws SQLException, InterruptedException {
+        try {
+            return reserve(connection, savepoint);
+        } catch (Throwable error) {
+            savepoint.cancel(error);
+            if (Jdbc.has(error, "42P01", "3F000")) {
+                throw new InvalidRequestException("the table " + table + " is missing, so the work has not run; create "
+                        + "it in a migration, with createOnceTable of OnceKeys or the SQL in "
+                        + "docs/reference/transaction-once.md", error);
             }
-            if (reply.get("answer").equals("ours")) {
-                return reply;
-            }
-            send(connection, RELEASE);
-
-            boolean canWait = reply.get("answer").equals("busy") && reply.get("wait_for") != null;
-            if (!canWait || remainingMs() <= 0 || !awaitKey(connection, Long.valueOf(reply.get("wait_for")))) {
-                return reply;
-            }
+            throw error;
         }
     }
 
-    private boolean awaitKey(Connection connection, Long lock) throws SQLException, InterruptedException {
-        return TransactionLock.await(connection, List.of(lock), this::remainingMs) == null;
+    /** Returns {@link #OURS}, or else the stored result or the reason to refuse. */
+    private Map<String, String> reserve(Connection connection, Savepoint savepoint)
+            throws SQLException, InterruptedException {
+        List<Object> reservation = Arrays.asList(key, fingerprint, keepSeconds);
+        List<Object> request = reservation.subList(0, 2);
+        String lookUp = withTable(Sql.ONCE_LOOK_UP, table);
+        if (!savepoint.setBefore(withTable(Sql.ONCE_RESERVE, table), reservation).isEmpty()) {
+            return OURS;
+        }
+        // Most such keys are done, so ending the savepoint now saves them a request.
+        Map<String, String> found = savepoint.undoAfter(lookUp, request);
+        if (!found.isEmpty()) {
+            return found;
+        }
+
+        String replace = withTable(Sql.ONCE_REPLACE, table);
+        Map<String, String> reply = savepoint.setBefore(replace, reservation);
+        while (!isTrue(reply.get("is_ours"))) {
+            // The wait takes the key's lock, and we keep that, or two waiters could pass it back and forth for ever.
+            if (!awaitKey(connection, reply.get("wait_for")) || !Jdbc.query(connection, lookUp, request).isEmpty()) {
+                found = savepoint.undoAfter(lookUp, request);
+                return found.isEmpty() ? BUSY : found;
+            }
+            reply = Jdbc.query(connection, replace, reservation);
+        }
+        return OURS;
     }
 
-    /** Leaves the transaction usable, if it was. */
-    private SQLException explainBegin(Connection connection, SQLException error) {
-        // In a transaction that had already failed, or with autosave, we would roll back to an outer call's savepoint.
-        if (!Jdbc.has(error, "25P02") && !Jdbc.askDriver(connection, "getTransactionState").equals("OPEN")) {
-            try {
-                send(connection, ROLLBACK + "; " + RELEASE);
-            } catch (SQLException isBroken) {
-                error.addSuppressed(isBroken);
-            }
-        }
-        if (Jdbc.has(error, "42P01", "3F000")) {
-            throw new InvalidRequestException("the table " + table + " is missing, so the work has not run; call "
-                    + "createOnceTable of OnceKeys when your program starts, or in a migration", error);
-        }
-        return error;
+    /** {@code lock} is null if the transaction's snapshot would hide the other's result. */
+    private boolean awaitKey(Connection connection, String lock) throws SQLException, InterruptedException {
+        return lock != null && remainingMs() > 0
+                && TransactionLock.await(connection, List.of(Long.valueOf(lock)), this::remainingMs) == null;
     }
 
     private JsonElement storedResult(Map<String, String> reply) {
@@ -162,17 +168,19 @@ final class TransactionOnce {
         }
     }
 
-    private <T, E extends Exception> T workAndKeep(Connection connection, SpringSavepoint spring,
+    private <T, E extends Exception> T workAndKeep(Connection connection, Savepoint savepoint, SpringSavepoint spring,
             TransactionWork<T, E> work) throws E, SQLException, InterruptedException {
         try {
             T result = TransactionCheck.<T, E>runInOwnTransaction(() -> work.run(connection));
             LazyWork.refuseUndeclared(result, type, "its writes were rolled back");
             spring.flush();
-            keep(connection, encode(result));
+            if (keep(savepoint, encode(result))) {
+                savepoint.attempt(withTable(Sql.ONCE_CLEAN, table), "expired keys stay in " + table + " for now");
+            }
             return result;
         } catch (Throwable error) {
             FencepostException.clearHttpStatus(error); // it may be the refusal of another key
-            undo(connection, spring, error);
+            savepoint.undo(error, spring);
             throw error;
         }
     }
@@ -192,42 +200,37 @@ final class TransactionOnce {
         }
     }
 
-    private void keep(Connection connection, byte[] result) throws SQLException {
+    /** Stores the result and releases the savepoint. Returns whether it is this call's turn to remove expired keys. */
+    private boolean keep(Savepoint savepoint, byte[] result) throws SQLException {
         String shouldClean;
         try {
             List<Object> values = Arrays.asList(key, asText(result), keepSeconds);
-            shouldClean = Jdbc.query(connection, withTable(Sql.ONCE_KEEP, table), values).get("should_clean");
+            shouldClean = savepoint.releaseAfter(withTable(Sql.ONCE_KEEP, table), values).get("should_clean");
         } catch (SQLException error) {
             if (Jdbc.has(error, "25P02")) {
                 throw new FencepostException("aborted", "the work caught a database error, so it was rolled back; let "
                         + "the error pass, or put a savepoint around the statement", error);
+            } else if (Jdbc.has(error, "3B001")) {
+                throw lostReservation(error);
             }
             throw error;
         }
         if (shouldClean == null) {
-            throw new InvalidRequestException("the work of " + key + " has ended its transaction, so its result is "
-                    + "not stored; if it has committed, later calls fail with the code not-kept; roll back now, and "
-                    + "leave the commit to the caller of transactionOnce");
+            throw lostReservation(null);
         }
-        send(connection, (shouldClean.startsWith("t") ? withTable(Sql.ONCE_CLEAN, table) + "; " : "") + RELEASE);
+        return isTrue(shouldClean);
     }
 
-    /** If it cannot undo the work, the server has failed the transaction, or Spring will refuse to commit it. */
-    private static void undo(Connection connection, SpringSavepoint spring, Throwable error) {
-        try {
-            spring.rollBack(() -> send(connection, ROLLBACK));
-            send(connection, RELEASE);
-        } catch (SQLException | InterruptedException | RuntimeException failure) {
-            error.addSuppressed(failure);
-        }
+    private InvalidRequestException lostReservation(SQLException cause) {
+        return new InvalidRequestException("the work of " + key + " has ended its transaction or its savepoint, so "
+                + "its result is not stored; if it has committed, later calls fail with the code not-kept; roll back "
+                + "now, and leave the commit to the caller of transactionOnce; with an old pgjdbc, turn "
+                + "cleanupSavepoints off", cause);
     }
 
-    private static void send(Connection connection, String script) throws SQLException {
-        // The proxy of a transaction that has timed out creates no statements, but its work must still be undone.
-        Connection direct = Jdbc.identityOf(connection) instanceof Connection own ? own : connection;
-        try (Statement statement = direct.createStatement()) {
-            statement.execute(script);
-        }
+    /** The driver gives "t" or "true", depending on whether it has prepared the statement. */
+    private static boolean isTrue(String value) {
+        return value.startsWith("t");
     }
 
     /** With preferQueryMode=simple, some versions of the driver cannot send bytes. Both can be null. */

@@ -8,7 +8,7 @@ import {
   type Library,
   outsideTransaction,
 } from "../adapter.js";
-import { lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+import { lastStatusOf, lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
 
 interface Knex {
   readonly isTransaction?: boolean;
@@ -41,6 +41,7 @@ export const knex: Library = {
       async runTransaction(body, admit) {
         const client = await db.client.acquireConnection();
         adapter.timeoutMs = timeoutOf(client);
+        lastStatusOf(client); // with an older pg, this begins to watch it
         // Knex sends its own BEGIN and COMMIT through this connection too, so statements are checked only during the work.
         let isLent = false;
         try {
@@ -59,7 +60,7 @@ export const knex: Library = {
           await tx.executionPromise;
         } catch (error) {
           // Knex doesn't tell whether its rollback has worked.
-          if (client.getTransactionStatus?.() !== "I") client.__knex__disposed = error ?? true;
+          if (lastStatusOf(client) !== "I") client.__knex__disposed = error ?? true;
           throw error;
         } finally {
           await db.client.releaseConnection(client);

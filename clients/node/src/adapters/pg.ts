@@ -54,8 +54,8 @@ interface Cursor {
 const IN_USE = new WeakSet<object>();
 /** The clients that some work has got. Their transaction is open. */
 const LENT = new WeakSet<object>();
-/** Each connection's object is replaced when its transaction ends. */
-const TRANSACTIONS = new WeakMap<EventEmitter, object>();
+/** The status of each connection's last reply, and an object that is replaced when its transaction ends. */
+const WATCHED = new WeakMap<EventEmitter, { status?: string; transaction: object }>();
 /** Overlapping transaction locks wait here, because `pg` has deprecated its own queue. */
 const SENDERS = new Turns<object>();
 
@@ -94,16 +94,20 @@ export function pgLockTarget(client: PgClient, hasEnded = () => false): LockTarg
       return await sendTo(client, text);
     });
   const { connection } = client;
-  const identify = connection && (() => transactionOn(connection));
+  const identify = connection && (() => watch(connection).transaction);
   return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client), identify };
 }
 
-function transactionOn(connection: EventEmitter): object {
-  if (!TRANSACTIONS.has(connection)) {
-    TRANSACTIONS.set(connection, {});
-    connection.on("readyForQuery", ({ status }) => status === "I" && TRANSACTIONS.set(connection, {}));
-  }
-  return TRANSACTIONS.get(connection) as object;
+function watch(connection: EventEmitter): { status?: string; transaction: object } {
+  const known = WATCHED.get(connection);
+  if (known) return known;
+
+  const state = { transaction: {} };
+  WATCHED.set(connection, state);
+  connection.prependListener("readyForQuery", ({ status }) => {
+    Object.assign(state, { status }, status === "I" && { transaction: {} });
+  });
+  return state;
 }
 
 /** Returns the client for the work, which shows each statement to `admit`. */
@@ -207,9 +211,14 @@ export async function sendTo(client: PgConnection, text: string): Promise<unknow
   return [await client.query(text)].flat().flatMap((result) => result.rows);
 }
 
-/** The status is that of the last reply, so it says nothing while statements are under way. Older releases lack it. */
+/** The status is that of the last reply, so it says nothing while statements are under way. */
 function statusOf(client: PgClient): string | null | undefined {
-  return client.readyForQuery && !client.pipeline ? client.getTransactionStatus?.() : undefined;
+  return client.readyForQuery && !client.pipeline ? lastStatusOf(client) : undefined;
+}
+
+/** Older releases of `pg` don't keep the status, so there we know it only for the replies since the first call. */
+export function lastStatusOf(client: PgClient): string | null | undefined {
+  return client.getTransactionStatus?.() ?? (client.connection && watch(client.connection).status);
 }
 
 function isPool(db: unknown): db is PgPool {

@@ -89,3 +89,11 @@ export function outsideTransaction(): FencepostError {
       "pool.connect() after BEGIN, and not the pool or db itself",
   );
 }
+
+export function unsupportedVersion(version: string, instead: string): FencepostError {
+  return failure(
+    "invalid",
+    `${version} is not supported, so the call has done nothing; use ${instead}, or write this transaction with pg; see ` +
+      "docs/languages/node-databases.md#supported-versions",
+  );
+}

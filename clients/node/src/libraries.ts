@@ -13,7 +13,7 @@ import { knex } from "./adapters/knex.js";
 import { type KyselyTransaction, kysely } from "./adapters/kysely.js";
 import { type PgConnection, pg } from "./adapters/pg.js";
 import { postgresJs } from "./adapters/postgres-js.js";
-import { prisma } from "./adapters/prisma.js";
+import { isPrisma8, prisma, unsupportedPrisma } from "./adapters/prisma.js";
 import { sequelize } from "./adapters/sequelize.js";
 import { typeorm } from "./adapters/typeorm.js";
 import { failure } from "./errors.js";
@@ -79,6 +79,7 @@ export function adapterOf(db: unknown, call: string): Adapter {
     const adapter = library.adapterOf(db);
     if (adapter) return adapter;
   }
+  if (isPrisma8(db)) throw unsupportedPrisma();
   throw failure("invalid", `${call} needs the pool or database of ${NAMES}, on PostgreSQL; ${OTHERS}`);
 }
 
@@ -88,6 +89,7 @@ export function lockTargetOf(tx: unknown, call: string): LockTarget | Promise<Lo
     if (target) return target;
   }
   if (typeof tx === "function") return functionTarget(tx as SendStatement);
+  if (isPrisma8(tx)) throw unsupportedPrisma();
   throw failure("invalid", `${call} needs a transaction of ${NAMES}, on PostgreSQL; ${OTHERS}`);
 }
 

@@ -21,7 +21,7 @@ describe("databases", { concurrency: 3, timeout: 180_000 }, () => {
 
     const [client, tx] = [await locks.fenced(pool, ORDER, (tx) => tx), await locks.fenced(db, ORDER, (tx) => tx)];
     assert.throws(() => client.query(ADD_ONE), /await it inside the work/);
-    await assert.rejects(tx.execute(ADD_ONE), (error: Error) => /await it inside/.test(`${error.cause}`));
+    await assert.rejects(tx.execute(ADD_ONE), (error: Error) => /await it inside/.test(`${error.cause ?? error}`));
     await assert.rejects(
       locks.fenced(pool, ORDER, (tx) => tx.query(ADD_ONE).then(() => tx.release())),
       /gives it back by itself/,

@@ -131,9 +131,9 @@ async function earlyEnds(test: TestContext, name: LibraryName, { url, pool, lock
       (tx) => tx.queryRunner.commitTransaction(),
       (tx) => tx.queryRunner.rollbackTransaction(),
     );
-  if (name === "postgres.js")
+  if (name.startsWith("postgres.js"))
     ends.push(
-      (tx) => tx.rollback(),
+      (tx) => (tx.rollback ?? tx.prepare)(), // version 3 has no `rollback`
       (tx) => tx.savepoint((inner: unknown) => send(inner, "ROLLBACK")),
     );
   for (const end of ends) {

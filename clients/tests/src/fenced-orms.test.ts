@@ -6,13 +6,13 @@ import { describe, it } from "node:test";
 import { PGlite } from "@electric-sql/pglite";
 import { PrismaPg } from "@prisma/adapter-pg";
 import { eq } from "drizzle-orm";
-import { Cache } from "drizzle-orm/cache/core";
+import type { Cache } from "drizzle-orm/cache/core";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { drizzle as drizzleOnPglite } from "drizzle-orm/pglite";
 import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
 import { fenceTable, transactionLock } from "fencepost";
 import knex from "knex";
-import { Kysely, PGliteDialect, PostgresDialect } from "kysely";
+import { Kysely, PostgresDialect } from "kysely";
 import type pg from "pg";
 import postgres from "postgres";
 import { DataTypes, Sequelize } from "sequelize";
@@ -27,7 +27,7 @@ import { ADD_ONE, ORDER, openShop, warningsOf, wireTo } from "./shop.js";
 const noWork = () => assert.fail("the work has run");
 
 /** Drizzle's `global` cache, in memory. */
-class GlobalCache extends Cache {
+class GlobalCache implements Cache {
   readonly #results = new Map<string, unknown[]>();
   strategy = () => "all" as const;
   get = async (key: string) => this.#results.get(key);
@@ -170,7 +170,8 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
     await locks.fenced(prisma, ORDER, async (tx) => {
       assert(tx.$isExtended());
       await tx.order.update({ where: { id: 1 }, data: { total: { increment: 1 } } });
-      await assert.rejects(tx.$transaction((inner) => inner.$executeRaw`SELECT 1 / 0`));
+      // Prisma 6 has no nested transactions.
+      if (tx.$transaction) await assert.rejects(tx.$transaction((inner) => inner.$executeRaw`SELECT 1 / 0`));
     });
     const asLists = [
       () => locks.fenced(db, ORDER, (tx) => [tx("orders").increment("total")]),
@@ -232,7 +233,7 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       await call();
       return wire.packets - before;
     };
-    await pool.query("SELECT 1");
+    await locks.fenced(pool, ORDER, () => {}); // with an older pg, a connection's first call takes one more
     const rows = [ORDER, { ...ORDER, lock: "orders/2", key: { id: 2 } }];
     for (const db of [pool, drizzle(pool)]) assert.equal(await count(() => locks.fenced(db, rows, () => {})), 3);
     assert.equal(await drizzle(pool).transaction((tx) => count(() => transactionLock(tx, "a"))), 1);
@@ -290,6 +291,7 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
   });
 
   it("node: transactionLock tells an open transaction from none on PGlite", async () => {
+    const { PGliteDialect } = await import("kysely"); // the oldest version lacks it
     await using pglite = new PGlite();
     const [kysely, db] = [new Kysely({ dialect: new PGliteDialect({ pglite }) }), drizzleOnPglite(pglite)];
     for (let round = 0; round < 50; round++) {

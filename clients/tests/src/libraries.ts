@@ -14,7 +14,7 @@ import postgres from "postgres";
 import postgres3 from "postgres-3";
 import { Sequelize, Transaction } from "sequelize";
 import { DataSource } from "typeorm";
-import { PrismaClient } from "../drivers/generated/prisma/client.js";
+import { Prisma, PrismaClient } from "../drivers/generated/prisma/client.js";
 import { adapterFor } from "../drivers/manual-adapter.js";
 
 export interface Settings {
@@ -53,7 +53,9 @@ const LIBRARIES = {
   Kysely: (url, settings) => onKysely(new PostgresDialect({ pool: poolOf(url, settings) })),
   "Kysely on postgres.js": (url, settings) => onKysely(new PostgresJSDialect({ postgres: sqlOf(url, settings) })),
   Prisma(url, settings) {
-    const db = new PrismaClient({ adapter: new PrismaPg({ connectionString: url, ...settings }) });
+    // Prisma 6 never gives a connection back after a failed COMMIT or ROLLBACK.
+    const max = Prisma.prismaVersion.client.startsWith("6.") ? 1000 : settings.max;
+    const db = new PrismaClient({ adapter: new PrismaPg({ connectionString: url, ...settings, max }) });
     return {
       db,
       async send(handle, text) {

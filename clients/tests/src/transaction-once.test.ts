@@ -11,7 +11,7 @@ import type { Knex } from "knex";
 import { defer } from "rxjs";
 import { Sequelize } from "sequelize";
 import type { EntityManager } from "typeorm";
-import type { PrismaClient } from "../drivers/generated/prisma/client.js";
+import type { Prisma, PrismaClient } from "../drivers/generated/prisma/client.js";
 import { connect, inTransaction, LIBRARY_NAMES, type LibraryName, poolOf, withUserFirst } from "./libraries.js";
 import { ADD_ONE, CUTS, ORDER, openShop, pgBouncerTo, type Shop, wireTo } from "./shop.js";
 
@@ -147,6 +147,20 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
       });
       assert.equal(await shop.total(), index + 1, name);
     }
+  });
+
+  it("node: Prisma's nested transactions go several levels deep in the work", async (test) => {
+    const shop = await openShop(test);
+    await createOnceTable(shop.pool);
+    const { transaction } = await connect(test, "Prisma", shop.url, { max: 1 });
+    const insert = (tx: Prisma.TransactionClient) => tx.$executeRaw`INSERT INTO ledger VALUES (1)`;
+    const limits = { maxWait: 60_000 };
+    await transaction((tx) =>
+      transactionOnce(tx as Prisma.TransactionClient, "a", (tx) =>
+        tx.$transaction((inner) => inner.$transaction(insert, limits), limits),
+      ),
+    );
+    assert.deepEqual(await entriesOf(shop), [1]);
   });
 
   it("node: the afterCommit hooks of failed work don't run in Sequelize", async (test) => {

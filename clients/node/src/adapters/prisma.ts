@@ -1,6 +1,14 @@
 // The adapter for Prisma Client, which runs an interactive transaction, and sees the work's calls through an extension.
 
-import { type Admit, hasMethods, insideTransaction, type Library, outsideTransaction } from "../adapter.js";
+import {
+  type Admit,
+  hasMethods,
+  insideTransaction,
+  type Library,
+  outsideTransaction,
+  unsupportedVersion,
+} from "../adapter.js";
+import type { FencepostError } from "../errors.js";
 
 interface Prisma {
   readonly $connect?: unknown;
@@ -63,6 +71,18 @@ export const prisma: Library = {
 };
 
 /**
+ * Recognizes the database or a transaction of `@prisma/orm-postgres`. We have no adapter for it, because its raw queries
+ * return only the columns that the caller has declared, and only private members reach its connection.
+ */
+export function isPrisma8(db: unknown): boolean {
+  return "orm" in Object(db) && "sql" in Object(db);
+}
+
+export function unsupportedPrisma(): FencepostError {
+  return unsupportedVersion("Prisma 8", "Prisma 7 (npm install prisma@7 @prisma/client@7)");
+}
+
+/**
  * An open transaction takes no extension, so this is a view of it, of a model or of a lazy query. A query is admitted
  * when it is awaited, and is in `running` until its last statement has ended.
  */
@@ -86,7 +106,9 @@ function lend(target: object, admit: Admit, running: Set<Promise<unknown>>): obj
       if (typeof member !== "function" || name === "constructor") return lendIfOurs(member);
       return (...args: unknown[]) => {
         if (name === "then" || name === "catch" || name === "finally") return Object(start())[name](...args);
-        return lendIfOurs(Reflect.apply(member, lent, name === "$transaction" ? args.map(lendingInner) : args));
+        // Prisma builds the inner client on `this`, and would take a view for a sibling of that transaction.
+        if (name === "$transaction") return Reflect.apply(member, target, args.map(lendingInner));
+        return lendIfOurs(Reflect.apply(member, lent, args));
       };
     },
   });

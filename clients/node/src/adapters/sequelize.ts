@@ -7,6 +7,7 @@ import {
   insideTransaction,
   type Library,
   outsideTransaction,
+  unsupportedVersion,
   withMembers,
 } from "../adapter.js";
 import { messageOf, warn } from "../errors.js";
@@ -32,6 +33,7 @@ type Hook = (transaction: Transaction) => unknown;
 
 export const sequelize: Library = {
   adapterOf(db) {
+    refuseNewerVersion(db);
     if (isTransaction(db)) throw insideTransaction();
     if (!isSequelize(db)) return undefined;
     const adapter: Adapter = {
@@ -55,6 +57,7 @@ export const sequelize: Library = {
   },
 
   lockTargetOf(tx) {
+    refuseNewerVersion(tx);
     if (isSequelize(tx)) throw outsideTransaction();
     if (!isTransaction(tx)) return undefined;
     return {
@@ -92,6 +95,13 @@ function admittingMembers({ connection }: Transaction, admit: Admit): object {
 function warningOfFailure(hook: Hook): Hook {
   return (transaction) =>
     Promise.try(hook, transaction).catch((error) => warn(`an afterCommit hook has failed: ${messageOf(error)}`));
+}
+
+/** Version 7 keeps a transaction's connection and hooks in private fields. */
+function refuseNewerVersion(given: unknown): void {
+  const db = hasMethods<Transaction>(given, "afterCommit") ? given.sequelize : given;
+  const major = isSequelize(db) && Number.parseInt(Object(db.constructor).version, 10);
+  if (major && major > 6) throw unsupportedVersion(`Sequelize ${major}`, "Sequelize 6 (npm install sequelize@6)");
 }
 
 function isSequelize(db: unknown): db is Sequelize {

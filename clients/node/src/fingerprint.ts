@@ -49,14 +49,23 @@ export function inSetOrder(items: unknown[]): unknown[] {
 
 /** Returns what JSON writes in place of a member, except that bytes and sets stay. `undefined` means that it writes nothing. */
 function jsonValueOf(original: unknown, key: string | number): unknown {
-  if (original === null || typeof original === "string") return original;
+  if (isOrdinary(original)) return original;
   const bytes = typeof original === "object" && bytesOf(original);
   if (bytes) return bytes;
-  const toJSON = typeof original === "number" ? undefined : (original as { toJSON?: unknown } | undefined)?.toJSON;
+  const toJSON = (original as { toJSON?: unknown } | undefined)?.toJSON;
   const value = typeof toJSON === "function" ? toJSON.call(original, String(key)) : original;
   if (typeof value === "function") return undefined;
   if (typeof value === "object" && types.isSet(value)) return value;
   return isRawJson(value) ? JSON.parse(value.rawJSON) : refuseLoss(value, original);
+}
+
+/** Nearly all of a large payload needs no conversion and no further check. */
+function isOrdinary(value: unknown): boolean {
+  if (typeof value !== "object")
+    return typeof value === "string" || typeof value === "boolean" || Number.isFinite(value);
+  if (value === null) return true;
+  const prototype = Object.getPrototypeOf(value);
+  return (prototype === Object.prototype || prototype === Array.prototype) && Object(value).toJSON === undefined;
 }
 
 function isRawJson(value: unknown): value is { rawJSON: string } {
@@ -94,9 +103,10 @@ class CanonicalWriter {
       if (this.#ancestors.includes(value)) throw new TypeError("JSON cannot hold a circular structure");
       this.#ancestors.push(value);
       if (Array.isArray(value)) this.#writeArray(value);
+      else if (Object.getPrototypeOf(value) === Object.prototype) this.#writeObject(value);
       else if (Buffer.isBuffer(value)) this.#writeBytes(value);
       else if (types.isSet(value)) this.#writeSet(value);
-      else this.#writeObject(value as Record<string, unknown>);
+      else this.#writeObject(value);
       this.#ancestors.pop();
     }
   }
@@ -141,11 +151,11 @@ class CanonicalWriter {
     this.#append(`[${sortByBytes(texts)}]`, Math.max(texts.length + 1, 2));
   }
 
-  #writeObject(members: Record<string, unknown>): void {
+  #writeObject(members: object): void {
     this.#append("{");
     let isFirst = true;
     for (const key of sortByBytes(Object.keys(members))) {
-      const value = jsonValueOf(members[key], key);
+      const value = jsonValueOf(members[key as keyof object], key);
       if (value === undefined) continue;
       if (!isFirst) this.#append(",");
       isFirst = false;

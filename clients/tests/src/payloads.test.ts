@@ -87,11 +87,11 @@ describe("the payloads of transactionOnce in Node", { timeout: 600_000 }, () => 
     const usual = await cpuTimeOf(() => JSON.parse(JSON.stringify([rows, upload])));
     for (const payload of [rows, upload]) {
       const spent = await cpuTimeOf(() => fingerprintOf(payload));
-      assert(spent < 4 * usual, `${spent} µs, against ${usual} for JSON`);
+      assert(spent < 3 * usual, `${spent} µs, against ${usual} for JSON`);
     }
     for (const part of [Buffer.alloc(100_000_000), "x".repeat(100_000_000), Array(4_000_000_000), [rows, rows, rows]]) {
       const spent = await cpuTimeOf(() => assert.rejects(fingerprintOf({ part }), TOO_LARGE));
-      assert(spent < 4 * usual, `${spent} µs, against ${usual} for JSON`);
+      assert(spent < 3 * usual, `${spent} µs, against ${usual} for JSON`);
     }
   });
 });

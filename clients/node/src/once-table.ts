@@ -1,9 +1,10 @@
 // The table in which `transactionOnce` keeps its keys.
 
-import { type FencepostError, failure, hasCode } from "./errors.js";
+import { firstRow, type SendStatement } from "./adapter.js";
+import { type FencepostError, failure, hasCode, warn } from "./errors.js";
 import { adapterOf, type Database, lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { settingsOf } from "./options.js";
-import { ONCE_CREATE } from "./sql.js";
+import { ONCE_CREATE, ONCE_MISSING_INDEX } from "./sql.js";
 
 /** The options of `createOnceTable`. */
 export interface OnceTableOptions {
@@ -15,20 +16,27 @@ const DEFAULT_TABLE = "fencepost_requests";
 const TABLE = /^([\w-]{1,63}\.)?[\w-]{1,63}$/;
 
 /**
- * Creates the table for {@link transactionOnce}, unless it exists. `db` is your library's main object, or the transaction
- * of a migration. You can make the call at every start, and from several hosts at the same time.
+ * Creates the table for {@link transactionOnce}, unless it exists. `db` is your library's main object, or a transaction.
+ *
+ * Call it in a migration, and never at each start. If a schema tool ever drops the table, your calls then fail, whereas a
+ * new, empty table would let them repeat their work. It warns if an existing table lacks its index.
  */
 export async function createOnceTable(db: Database | OpenTransaction, options: OnceTableOptions = {}): Promise<void> {
-  const create = ONCE_CREATE.replaceAll("{table}", quotedTable(settingsOf("createOnceTable", options, ["table"])));
+  const table = quotedTable(settingsOf("createOnceTable", options, ["table"]));
+  const create = async (send: SendStatement) => {
+    await send(ONCE_CREATE.replaceAll("{table}", table));
+    const [warning] = firstRow(await send(ONCE_MISSING_INDEX.replaceAll("{table}", table)));
+    if (warning) warn(String(warning));
+  };
   try {
     await adapterOf(db, "createOnceTable").runTransaction(
-      async (_, send) => void (await send(create)),
+      (_, send) => create(send),
       () => {},
     );
   } catch (error) {
     // `migrate` and `fenceTable` take a URL, so whoever passes one here has no transaction in mind.
     if (!hasCode(error, "invalid") || typeof db === "string") throw error;
-    await (await lockTargetOf(db, "createOnceTable")).send(create);
+    await create((await lockTargetOf(db, "createOnceTable")).send);
   }
 }
 
@@ -40,5 +48,6 @@ export function quotedTable({ table = DEFAULT_TABLE }: OnceTableOptions): string
 export function missingTable({ table }: OnceTableOptions, cause: unknown): FencepostError {
   const call = table ? `createOnceTable(db, { table: "${table}" })` : "createOnceTable(db)";
   const problem = `the table ${table ?? DEFAULT_TABLE} is missing, so the work has not run`;
-  return failure("invalid", `${problem}; call ${call} when your program starts`, cause);
+  const advice = `call ${call} in a migration, or restore the table if a schema tool has dropped it with its keys`;
+  return failure("invalid", `${problem}; ${advice}`, cause);
 }

@@ -6,14 +6,14 @@ export class Turns<Key> {
   async take<T>(key: Key, use: (earlier: Promise<unknown> | undefined) => Promise<T>): Promise<T> {
     const earlier = this.#last.get(key);
     const end = Promise.withResolvers<void>();
-    const last: Promise<unknown> = Promise.all([earlier, end.promise]).then(
-      () => this.#last.get(key) === last && this.#last.delete(key),
-    );
+    const forget = () => this.#last.get(key) === last && this.#last.delete(key);
+    const last: Promise<unknown> = earlier ? Promise.all([earlier, end.promise]).then(forget) : end.promise;
     this.#last.set(key, last);
     try {
       return await use(earlier);
     } finally {
       end.resolve();
+      if (!earlier) forget();
     }
   }
 }

@@ -107,7 +107,8 @@ export class Servers {
     return Object.assign(redis, { url: `redis://127.0.0.1:${port}` });
   }
 
-  async postgres(): Promise<Server> {
+  /** Each setting has the form `name=value`. */
+  async postgres(...settings: string[]): Promise<Server> {
     const versions = "/usr/lib/postgresql";
     const programs = process.env.POSTGRES_BIN ?? `${versions}/${readdirSync(versions).sort().at(-1)}/bin`;
     const cwd = mkdtempSync(`${tmpdir()}/postgres-`);
@@ -117,6 +118,7 @@ export class Servers {
     await run(`${programs}/initdb`, "--no-sync --auth trust --username tests data".split(" "), { cwd, ...user });
     const port = await freePort();
     const args = ["-D", "data", "-F", "-h", "127.0.0.1", "-p", `${port}`, "-k", ""];
+    args.push(...settings.map((each) => `--${each}`));
     const server = new Server(port, `${programs}/postgres`, args, { cwd, ...user });
     // On a busy disk, rmSync would block the event loop for longer than the timeouts of the cases beside this one.
     this.test.after(() => server.kill("SIGQUIT").then(() => rm(cwd, { recursive: true })));

@@ -13,7 +13,7 @@ import { Sequelize } from "sequelize";
 import type { EntityManager } from "typeorm";
 import type { Prisma, PrismaClient } from "../drivers/generated/prisma/client.js";
 import { connect, inTransaction, LIBRARY_NAMES, type LibraryName, poolOf, withUserFirst } from "./libraries.js";
-import { ADD_ONE, CUTS, ORDER, openShop, pgBouncerTo, type Shop, wireTo } from "./shop.js";
+import { ADD_ONE, CUTS, ORDER, openShop, pgBouncerTo, type Shop, warningsOf, wireTo } from "./shop.js";
 
 const DECLINED = new Error("declined");
 const noWork = (): never => assert.fail("the work has run");
@@ -51,13 +51,19 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
     }
     assert.equal(Math.min(...counts), 2);
 
-    for (const cut of CUTS) {
-      for (const cutAt of [2, 3, 4, 5]) {
-        await shop.pool.query("TRUNCATE ledger");
-        Object.assign(wire, { packets: 0, cutAt, cut });
-        await assert.rejects(order(`${cut} ${cutAt}`));
-        wire.cutAt = 0;
-        assert.deepEqual([await order(`${cut} ${cutAt}`), await entriesOf(shop)], [`${cut} ${cutAt}`, [1]]);
+    // An expired key takes two more requests.
+    for (const [kind, lastPacket] of Object.entries({ new: 5, expired: 7 })) {
+      for (const cut of CUTS) {
+        for (let cutAt = 2; cutAt <= lastPacket; cutAt++) {
+          const key = `${kind} ${cut} ${cutAt}`;
+          await shop.pool.query("TRUNCATE ledger");
+          if (kind === "expired")
+            await shop.pool.query("INSERT INTO fencepost_requests VALUES ($1, NULL, '0', '2000-01-01')", [key]);
+          Object.assign(wire, { packets: 0, cutAt, cut });
+          await assert.rejects(order(key));
+          wire.cutAt = 0;
+          assert.deepEqual([await order(key), await entriesOf(shop)], [key, [1]]);
+        }
       }
     }
   });
@@ -73,7 +79,7 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
 
     await call("old", { keepForMs: 10 }, () => {});
     const hasOld = async () => (await pool.query(`SELECT FROM "My-Shop"."Keys" WHERE key = 'old'`)).rowCount === 1;
-    for (let index = 0; await hasOld(); index++) await call(`${index}`, {}, () => assert(index < 500));
+    for (let index = 0; await hasOld(); index++) await call(`${index}`, {}, () => assert(index < 1000));
 
     assert.equal(await call("a", { payload: "é" }, () => defer(async () => 7n)), "7");
     assert.equal(await call("a", { payload: Buffer.from("é") }, noWork), "7");
@@ -83,6 +89,7 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
     assert.equal(await statusOf(call("b", {}, () => call("a", { payload: 1 }, noWork))), "other-payload undefined");
     for (const options of [
       { keepForMs: 0 },
+      { keepForMs: 366 * 86_400_000 },
       { waitMs: -1 },
       { ttlMs: 1 },
       { payload: new Map() },
@@ -94,6 +101,35 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
 
     const signal = AbortSignal.timeout(100);
     await call("c", {}, () => assert.rejects(call("c", { signal }, noWork), { name: "TimeoutError" }));
+  });
+
+  it("node: transactionOnce keeps a key for good, refuses a result that is not JSON, and asks for a migration", async (test) => {
+    const { pool } = await openShop(test);
+    const call = (key: string, work: () => unknown) =>
+      inTransaction(pool, (tx) => transactionOnce(tx, key, { keepForMs: Infinity }, work));
+    await assert.rejects(call("a", noWork), /call createOnceTable\(db\) in a migration/);
+    await createOnceTable(pool);
+    assert.deepEqual([await call("a", () => 1), await call("a", noWork)], [1, 1]);
+    assert.equal((await pool.query("SELECT FROM fencepost_requests WHERE kept_until = 'infinity'")).rowCount, 1);
+
+    for (const result of ["", "paid", Buffer.from('"\xff"', "latin1")]) {
+      await pool.query("UPDATE fencepost_requests SET result = $1", [result]);
+      await assert.rejects(call("a", noWork), { code: "not-kept", httpStatus: 410 });
+    }
+  });
+
+  it("node: createOnceTable warns of a missing index, with the statement that creates it", async (test) => {
+    const { pool } = await openShop(test);
+    const warnings = warningsOf(test);
+    const advice = () => warnings.flatMap((each) => /CREATE INDEX CONCURRENTLY.*old_keys.*/.exec(each) ?? []);
+    const create = () => createOnceTable(pool, { table: "old_keys" });
+    await create();
+    await pool.query("DROP INDEX old_keys_kept_until_idx");
+    await create();
+    await inTransaction(pool, (tx) => createOnceTable(tx, { table: "old_keys" }));
+    await pool.query(`${advice()[0]}`);
+    await create();
+    assert.equal(advice().length, 2);
   });
 
   it("node: the work's own tx refuses a commit", async (test) => {

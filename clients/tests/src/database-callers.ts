@@ -81,6 +81,8 @@ export interface Caller {
   once(given: OnceTransaction): Promise<Ending[]>;
   /** Makes the outer call with the event and then without it, and returns both endings. It takes the steps `other` and `stall`. */
   nest(given: Nesting, stage: Stage): Promise<Ending[]>;
+  /** Closes its connections. */
+  close(): Promise<unknown>;
 }
 
 const OWN_ERROR = new Error("the work has failed");
@@ -88,7 +90,7 @@ const OWN_ERROR = new Error("the work has failed");
 export async function nodeCaller(test: TestContext, name: LibraryName, service: Target, url: string): Promise<Caller> {
   const locks = new Fencepost(service.url, { token: service.token });
   // With a single connection, a leak hangs the next case.
-  const { db, send, transaction, lockable, isConnected } = await connect(test, name, url, { max: 1 });
+  const { db, send, transaction, lockable, isConnected, close } = await connect(test, name, url, { max: 1 });
 
   return {
     async fenced({ rows, given, work }, stage) {
@@ -155,6 +157,8 @@ export async function nodeCaller(test: TestContext, name: LibraryName, service: 
       const pool = poolOf(url, { max: 2 });
       return await nest(locks, pool, given, stage).finally(() => pool.end());
     },
+
+    close,
   };
 }
 
@@ -230,5 +234,9 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
     createOnceTable: async () => assert.equal((await call({ createOnceTable: true })).code, "created"),
     once: async (given) => (await call(given)).endings,
     nest: async (given, stage) => (await call({ ...given, ttlMs: stage.ttlMs }, stage)).endings,
+    close() {
+      child.kill("SIGKILL");
+      return ended;
+    },
   };
 }

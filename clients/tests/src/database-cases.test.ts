@@ -20,11 +20,13 @@ import { runNestingCases, runOnceCases } from "./once-cases.js";
 import type { Target } from "./protocol.js";
 import { ask, eventually, type Server, Servers, who } from "./servers.js";
 
-type Lists = Record<"schema" | "strict" | "reset", string[]>;
-type Statements = Record<"state" | "close_gate" | "at_gate" | "open_gate" | "held", string>;
-const CASES: Lists & Statements & { fenced: FencedCase[]; transaction_locks: LockCase[] } = JSON.parse(
-  readFileSync("database-cases.json", "utf8"),
-);
+type Lists = Record<"schema" | "strict" | "fill" | "reset", string[]>;
+type Statements = Record<
+  "state" | "close_gate" | "at_gate" | "open_gate" | "held" | "end_sessions" | "rows_read",
+  string
+>;
+const CASES: Lists & Statements & { max_rows_read: number; fenced: FencedCase[]; transaction_locks: LockCase[] } =
+  JSON.parse(readFileSync("database-cases.json", "utf8"));
 
 /** The outcomes that our errors give in their messages, and not in a code of their own. */
 const REFUSALS = {
@@ -68,10 +70,31 @@ async function runCases(
   await other.connect();
   await other.query(CASES.schema.join(";"));
   for (const table of CASES.strict) await fenceTable(postgres.url, table);
+  await other.query(CASES.fill.join(";"));
   const line = await cuttable(test, postgres);
-  const caller = await start(service, line.url);
 
-  const world = { caller, service, other, cut: line.cut };
+  // A session reports its rows late, so each count needs a caller of its own.
+  const withFewRows = async (what: string, run: (caller: Caller) => Promise<void>) => {
+    const before = await rowsRead(other);
+    const caller = await start(service, line.url);
+    await run(caller);
+    await caller.close();
+    const rows = (await rowsRead(other)) - before;
+    assert(rows < CASES.max_rows_read, `the cases of ${what} have read ${rows} rows, so a statement scans a table`);
+  };
+  await withFewRows("locks", (caller) => runLockCases(test, { caller, service, other, cut: line.cut }));
+  await withFewRows("transaction_once", (caller) => runOnceCases(caller, other));
+  if (/with (pg|JDBC on \w+ threads)$/.test(test.name))
+    await runNestingCases(await start(service, line.url), service, other);
+}
+
+async function rowsRead(other: pg.Client): Promise<number> {
+  await other.query(CASES.end_sessions);
+  return Number(Object.values((await other.query(CASES.rows_read)).rows[0])[0]);
+}
+
+async function runLockCases(test: TestContext, world: World): Promise<void> {
+  const { caller, other } = world;
   // An adapter is not bound to a connection, so nobody can pass it inside a transaction.
   const applies = ({ given }: FencedCase) => given !== "open_transaction" || !test.name.endsWith("adapter");
   for (const given of CASES.fenced.filter(applies)) await runFenced(given, world);
@@ -84,8 +107,6 @@ async function runCases(
     assert.deepEqual(found, [given.outcome, given.busy, given.held], `${given.name}: ${JSON.stringify(ending)}`);
   }
   await waitForTransactionLock(world);
-  await runOnceCases(caller, other);
-  if (/with (pg|JDBC on \w+ threads)$/.test(test.name)) await runNestingCases(caller, service, other);
 }
 
 interface World {
@@ -138,7 +159,7 @@ async function runFenced(given: FencedCase, { caller, service, other, cut }: Wor
 
 /** The wait timeout also limits the wait for a row that a paused holder has written. */
 async function waitBehindPausedHolder(world: World): Promise<void> {
-  const before = "BEGIN; SELECT FROM accounts FOR UPDATE";
+  const before = "BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE";
   const [write] = CASES.fenced as [FencedCase];
   await runFenced(
     { ...write, name: "a row is locked", before, outcome: ["busy"], state: "1=100 2=100 ledger=0" },

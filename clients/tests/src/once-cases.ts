@@ -37,7 +37,7 @@ export interface Nesting {
   innerName: string;
 }
 
-const CASES: Record<"entries" | "reset_keys" | "fingerprint", string> & {
+const CASES: Record<"entries" | "empty_keys" | "fill_keys" | "reset_keys" | "fingerprint", string> & {
   reset: string[];
   transaction_once: { name: string; before?: string; entries: string; transactions: OnceTransaction[] }[];
   payloads: { payload: unknown; fingerprint: string }[];
@@ -56,11 +56,15 @@ const STALL_TTL_MS = 4000;
 
 export async function runOnceCases(caller: Caller, other: pg.Client): Promise<void> {
   for (const _ of [1, 2]) await caller.createOnceTable();
-  for (const { name, before, transactions, entries } of CASES.transaction_once) {
-    await reset(other);
-    if (before) await other.query(before);
-    for (const transaction of transactions) await runTransaction(caller, transaction, name);
-    assert.equal(await firstValue(other, CASES.entries), entries, name);
+  // In the second round, the caller's connection may still have the plans for the empty table.
+  for (const setUp of [CASES.empty_keys, CASES.fill_keys]) {
+    await other.query(setUp);
+    for (const { name, before, transactions, entries } of CASES.transaction_once) {
+      await reset(other);
+      if (before) await other.query(before);
+      for (const transaction of transactions) await runTransaction(caller, transaction, name);
+      assert.equal(await firstValue(other, CASES.entries), entries, name);
+    }
   }
 
   const returned = { key: "k", work: [], returns: 1, outcome: "returned", result: 1 };

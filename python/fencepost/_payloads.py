@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import base64
 import hashlib
+import secrets
 
 from fencepost import _native
 from fencepost._values import encode
 
 _BYTES = (bytes, bytearray, memoryview)
+# It stands for bytes in a payload's JSON. No sender can guess it.
+_MARK = secrets.token_hex(16)
 
 
 def bytes_or_json(payload: object) -> bytes | str:
@@ -17,10 +20,28 @@ def bytes_or_json(payload: object) -> bytes | str:
 
 
 def fingerprint(payload: object) -> bytes | None:
-    """Return the hash that a table of keys stores."""
-    given = bytes_or_json(payload)
-    compared = _native.payload_bytes(given) if isinstance(given, str) else given
-    return None if compared is None else hashlib.sha256(compared).digest()
+    """Return the hash that a table of keys stores.
+
+    Bytes inside the payload can be a large file, and Base64 has only one spelling in JSON. So they skip the passes over
+    the text, in which their number stands between two marks.
+    """
+    if isinstance(payload, _BYTES):
+        return hashlib.sha256(bytes(payload)).digest()
+    files: list[bytes] = []
+
+    def convert(value: object) -> object:
+        if not isinstance(value, _BYTES):
+            return _stable(value)
+        files.append(bytes(value))
+        return f"{_MARK}{len(files) - 1}{_MARK}"
+
+    compared = None if payload is None else _native.payload_bytes(encode(payload, convert))
+    if compared is None:
+        return None
+    digest = hashlib.sha256()
+    for place, part in enumerate(compared.split(_MARK.encode()) if files else [compared]):
+        digest.update(base64.b64encode(files[int(part)]) if place % 2 else part)
+    return digest.digest()
 
 
 def _stable(value: object) -> object:

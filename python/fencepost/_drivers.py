@@ -92,7 +92,10 @@ async def sync_async(connection: Any) -> None:
 
 
 def send(connection: Any, statements: Sequence[str], values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
-    """Run statements in one round trip, and return the rows of the last. Only a single one can have parameters."""
+    """Run statements in one round trip, and return the rows of the last. Only a single one can have parameters.
+
+    Where `shows_all_results`, those are the rows of the last statement that can have any.
+    """
     if not is_psycopg(connection):
         with connection.cursor() as cursor:
             cursor.execute("; ".join(statements), values)
@@ -108,9 +111,7 @@ def send(connection: Any, statements: Sequence[str], values: Sequence[object] | 
                 cursor.execute(statements[-1], values, prepare=prepare)
         else:
             cursor.execute("; ".join(statements), values, prepare=prepare)
-        while cursor.nextset():
-            pass
-        return () if cursor.rownumber is None else list(cursor.fetchall())
+        return last_rows(cursor)
 
 
 async def send_async(
@@ -125,9 +126,27 @@ async def send_async(
                     await cursor.execute(statement, values, prepare=prepare)
         else:
             await cursor.execute("; ".join(statements), values, prepare=prepare)
-        while cursor.nextset():
-            pass
-        return () if cursor.rownumber is None else list(await cursor.fetchall())
+        rows: Sequence[Sequence[Any]] = ()
+        while True:
+            if cursor.rownumber is not None:
+                rows = await cursor.fetchall()
+            if not cursor.nextset():
+                return rows
+
+
+def shows_all_results(connection: Any) -> bool:
+    """Return whether a request with several statements gives the rows of each, and not only those of the last."""
+    return is_psycopg(connection) and not connection.pgconn.pipeline_status
+
+
+def last_rows(cursor: Any) -> Sequence[Sequence[Any]]:
+    """Return the rows of the last statement that can have any, from a blocking cursor of psycopg 3."""
+    rows: Sequence[Sequence[Any]] = ()
+    while True:
+        if cursor.rownumber is not None:
+            rows = cursor.fetchall()
+        if not cursor.nextset():
+            return rows
 
 
 def _is_of_libpq(connection: Any) -> bool:

@@ -71,18 +71,19 @@ class Results:
 
     def decode(self, text: str) -> Any:
         """Return the result that an earlier call has stored."""
-        return self._restore(decode(text))
+        return self.restore(decode(text))
 
     def own(self, text: str | None, result: object) -> Any:
         """Return the result as later callers get it, or else unchanged."""
         try:
-            return result if text is None else self._restore(json.loads(text))  # our own floats are exact
+            return result if text is None else self.restore(json.loads(text))  # our own floats are exact
         except Exception as error:
             message = "%s: the work is done, and this call returns its result unchanged, since the `codec` failed: %s"
             logger.warning(message, self._key, error)
             return result
 
-    def _restore(self, value: object) -> Any:
+    def restore(self, value: object) -> Any:
+        """Return the result that a JSON value stands for."""
         return self._codec[1](value) if self._codec else value
 
 

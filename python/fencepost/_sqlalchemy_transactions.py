@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import contextlib
+import functools
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 from weakref import WeakSet
 
@@ -11,13 +13,15 @@ import sqlalchemy as sa
 from sqlalchemy.orm import Session, SessionTransaction
 from sqlalchemy.util import await_only
 
-from fencepost import _advisory
+from fencepost import _advisory, _drivers
 from fencepost._advisory import Request, Statement, Style
-from fencepost._transaction_once import (
+from fencepost._driver_transactions import DriverTransaction
+from fencepost._once_transactions import (
     Rows,
     Transaction,
     aborted_work,
     ended_transaction,
+    is_stored,
     outside_transaction,
     with_markers,
 )
@@ -36,6 +40,9 @@ class SessionOrConnection(Transaction):
     """The transaction of a session or a connection. With SQLAlchemy's own savepoint, a rollback also resets objects."""
 
     _savepoint: SessionTransaction | sa.NestedTransaction | None = None
+    _name: str | None = None
+    """The savepoint's name, once the server has it."""
+    _root: object = None
     _connection: sa.Connection
 
     def __init__(self, given: Any, model: type | None) -> None:
@@ -48,23 +55,37 @@ class SessionOrConnection(Transaction):
         self.identity = id(self._session)
         bound = self._session.get_bind(model) if isinstance(self._session, Session) else self._session
         self.dialect = bound.dialect.name
+        if isinstance(self._session, sa.Connection):
+            self._connection = self._session
 
-    async def begin(self, savepoint: str, statement: Statement, *, has_waited: bool) -> Rows:
+    async def prepare(self, *, has_waited: bool) -> None:
+        """See `Transaction`. The flush is here so that the user's listeners run in the user's task."""
+
+        def prepare() -> None:
+            if has_waited and not self._session.in_transaction():
+                raise outside_transaction("wait for this call before you commit or roll back")
+            self._connection = connection_of(self._session, self._model)
+            if is_autocommit(self._connection):
+                raise outside_transaction(_NO_AUTOCOMMIT)
+            # The driver of SQLite begins only at the first write, so the savepoint's release would commit.
+            driver = self._connection.connection.driver_connection
+            if self.dialect == "sqlite" and not getattr(driver, "in_transaction", True):
+                self._connection.exec_driver_sql("BEGIN")
+            if isinstance(self._session, Session):
+                self._session.flush()
+
+        await self._call(prepare)
+
+    async def begin(self, savepoint: str, statement: Statement) -> Rows:
         """See `Transaction`."""
 
         def begin() -> Rows:
-            if has_waited and not self._session.in_transaction():
-                raise outside_transaction("wait for this call before you commit or roll back")
-            connection = connection_of(self._session, self._model)
-            if is_autocommit(connection):
-                raise outside_transaction(_NO_AUTOCOMMIT)
-            # The driver of SQLite begins only at the first write, so the savepoint's release would commit.
-            driver = connection.connection.driver_connection
-            if self.dialect == "sqlite" and not getattr(driver, "in_transaction", True):
-                connection.exec_driver_sql("BEGIN")
-            self._savepoint = self._session.begin_nested()
-            _open_savepoints.add(self._savepoint)
-            self._connection = connection_of(self._session, self._model)  # a session sends the SAVEPOINT only now
+            with _naming_savepoint(self._connection, savepoint):
+                self._savepoint = self._session.begin_nested()
+                self._root = self._session.get_transaction()
+                _open_savepoints.add(self._savepoint)
+                connection_of(self._session, self._model)  # a session sends the SAVEPOINT only now
+            self._name = savepoint
             return self._execute(statement)
 
         return await self._call(begin)
@@ -85,35 +106,58 @@ class SessionOrConnection(Transaction):
         if isinstance(self._session, Session):
             await self._call(self._session.flush)
 
-    async def release(self, statement: Statement | None = None) -> Rows:
+    async def keep(self, statement: Statement) -> Rows:
         """See `Transaction`."""
 
-        def release() -> Rows:
-            rows = self._execute(statement) if statement else ()
-            if self._savepoint and (rows or not statement):
-                _open_savepoints.discard(self._savepoint)
-                self._savepoint.commit()
+        def keep() -> Rows:
+            if is_stored(rows := self._execute(statement)):
+                self._release()
             return rows
 
-        return await self._call(release)
+        return await self._call(keep)
+
+    async def release(self) -> None:
+        """See `Transaction`."""
+        await self._call(self._release)
+        self._savepoint = None
 
     async def roll_back(self) -> None:
         """See `Transaction`."""
+        await self._call(self._roll_back)
 
-        def roll_back() -> None:
-            savepoint = self._savepoint
-            if savepoint and (savepoint.is_active or self._session.get_nested_transaction() is savepoint):
-                savepoint.rollback()
-            elif savepoint:  # the work has ended our transaction, and its later writes would commit without a key
-                self._session.rollback()
+    async def clean(self, statement: Statement) -> None:
+        """See `Transaction`. SQLAlchemy would drop the connection after the `command_timeout` of asyncpg."""
+        driver = self._connection.connection.driver_connection
+        if self.is_async and _drivers.is_asyncpg(driver):
+            return await DriverTransaction(driver).clean(statement)
+        await super().clean(statement)
 
-        await self._call(roll_back)
+    def _release(self) -> None:
+        assert self._savepoint is not None
+        _open_savepoints.discard(self._savepoint)
+        self._savepoint.commit()
+
+    def _roll_back(self) -> None:
+        savepoint = self._savepoint
+        if savepoint is None:
+            return
+        if savepoint.is_active or self._session.get_nested_transaction() is savepoint:
+            has_failed_before = not savepoint.is_active
+            savepoint.rollback()
+            if self._name and has_failed_before:  # SQLAlchemy has rolled back then, and the work may have gone on
+                self._connection.exec_driver_sql(f"ROLLBACK TO {self._name}")
+            if self._name:  # SQLAlchemy leaves it in place
+                self._connection.exec_driver_sql(f"RELEASE {self._name}")
+        elif self._session.get_transaction() is self._root:
+            self._connection.invalidate()  # after a rollback, a commit would succeed without the caller's earlier work
+        else:
+            self._session.rollback()  # the work has ended our transaction, and its later writes would commit alone
 
     async def _call(self, step: Callable[[], Result]) -> Result:
         return await self._given.run_sync(lambda _: step()) if self.is_async else step()
 
     def _execute(self, statement: Statement) -> Rows:
-        result = _execute(self._connection, Statement(with_markers(statement, ":key_{}"), statement.values))
+        result = _execute(self._connection, Statement(with_markers(statement.sql, ":key_{}"), statement.values))
         return result.all() if result.returns_rows else ()
 
 
@@ -157,6 +201,28 @@ def wait_for(turn: Turn) -> None:
         await_only(turn.wait_async()) if hasattr(current, "__sqlalchemy_greenlet_provider__") else turn.wait()
 
 
+@contextlib.contextmanager
+def _naming_savepoint(connection: sa.Connection, name: str) -> Iterator[None]:
+    """Give the next savepoint this name. SQLAlchemy numbers them, which would flood `pg_stat_statements`.
+
+    `begin_nested` takes no name, but the method that it calls does.
+    """
+    attributes = vars(connection)
+
+    def set_savepoint() -> str:
+        del attributes["_savepoint_impl"]
+        return connection._savepoint_impl(name)
+
+    attributes["_savepoint_impl"] = set_savepoint
+    try:
+        yield
+    finally:
+        attributes.pop("_savepoint_impl", None)
+
+
 def _execute(connection: sa.Connection, statement: Statement) -> sa.CursorResult[Any]:
     named = {f"key_{number}": value for number, value in enumerate(statement.values or (), 1)}
-    return connection.execute(sa.text(statement.sql), named) if named else connection.exec_driver_sql(statement.sql)
+    return connection.execute(_text(statement.sql), named) if named else connection.exec_driver_sql(statement.sql)
+
+
+_text = functools.lru_cache(64)(sa.text)

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import math
 import sys
-from collections.abc import Iterator
+from collections.abc import Coroutine, Iterator
 from contextvars import Context
-from typing import Any
+from typing import Any, TypeVar
+
+Result = TypeVar("Result")
 
 
 def cancellations(task: asyncio.Task[object]) -> int:
@@ -42,7 +45,7 @@ def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
     """Yield each task that goes on although its `gather` has raised, with the context in which that was called."""
     for task in asyncio.all_tasks():
         for callback, context in getattr(task, "_callbacks", None) or ():
-            is_of_gather = getattr(callback, "__qualname__", "").startswith("gather.")
+            is_of_gather = getattr(callback, "__qualname__", "").startswith(("gather.", "_gather."))  # Python 3.9
             if is_of_gather and (outer := inspect.getclosurevars(callback).nonlocals.get("outer")) and outer.done():
                 yield task, context
 
@@ -59,3 +62,43 @@ async def until_ended(*tasks: asyncio.Future[Any]) -> None:
                 with contextlib.suppress(asyncio.CancelledError):
                     await asyncio.wait(tasks)
         raise
+
+
+async def with_grace(steps: Coroutine[Any, Any, Result], seconds: float) -> Result:
+    """Run the steps in a task. A cancellation reaches them only once, and only if they go on for this long after it."""
+    task = asyncio.ensure_future(steps)
+    try:
+        await asyncio.wait([task])
+    except asyncio.CancelledError:
+        task.add_done_callback(lambda _: task.cancelled() or task.exception())  # or asyncio would log the error
+        with contextlib.ExitStack() as ends:
+            if seconds < math.inf:
+                ends.callback(task.get_loop().call_later(seconds, task.cancel).cancel)
+            await until_ended(task)
+        raise
+    return task.result()
+
+
+async def postponing_cancellation(steps: Coroutine[Any, Any, None]) -> None:
+    """Run steps that cannot be undone. If they succeed, a cancellation takes effect only at the caller's next `await`.
+
+    A timeout whose block has ended by then has withdrawn its cancellation, which Python shows since 3.11.
+    """
+    task, caller = asyncio.ensure_future(steps), asyncio.current_task()
+    assert caller is not None
+    before = cancellations(caller)
+    try:
+        await until_ended(task)
+    except asyncio.CancelledError as cancellation:
+        if task.cancelled() or task.exception():
+            raise
+        anyio = sys.modules.get("anyio")
+        if not (anyio and anyio.current_effective_deadline() == -math.inf):  # AnyIO repeats its own cancellations
+            count = min(before + 1, cancellations(caller))  # one that was postponed before has not raised the count
+            caller.get_loop().call_soon(_cancel_again, caller, count, cancellation.args[:1])
+    task.result()
+
+
+def _cancel_again(task: asyncio.Task[Any], count: int, message: tuple[Any, ...]) -> None:
+    if cancellations(task) >= count and task.cancel(*message) and sys.version_info >= (3, 11):
+        task.uncancel()  # it is still the same request

@@ -1,21 +1,32 @@
-"""The steps of `transaction_once`, whichever library sends them. `crates/patterns/src/requests` has the statements.
+"""The steps of `transaction_once`, whichever library sends them. `crates/patterns/src/request_sql.rs` explains them.
 
 The key's row and the work share a savepoint, so they commit or roll back together. The steps are written once, as a
 coroutine. With a blocking library, nothing in it ever suspends, so `run_blocking` needs no event loop.
 
 Savepoints nest, so the calls on one connection take turns. A call inside another's work waits only for its siblings.
+
+# Design
+
+A savepoint is named after the call's depth, so `pg_stat_statements` gets few entries, and no enclosing call has the
+same name. Each is released, also after a rollback, so a rollback can find no other savepoint than the call's own.
+
+With asyncio, our statements run in tasks of their own. After a cancelled statement, we would not know whether the
+savepoint exists, and SQLAlchemy would drop the connection. A call that raises a cancellation has left nothing. Since a
+release cannot be taken back, a call that is storing its result returns it, and the cancellation comes afterwards.
+Rejected: raising it, which commits work that the caller takes for undone; aborting, which loses the caller's other
+work; swallowing it, which would keep a program from shutting down.
 """
 
 from __future__ import annotations
 
-import abc
 import asyncio
 import contextlib
 import functools
-import re
+import math
 import time
-from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Iterator, Sequence
+from collections.abc import Callable, Coroutine, Iterator
 from contextvars import ContextVar
+from datetime import timedelta
 from typing import Any, TypedDict, TypeVar
 
 from fencepost import _codes, _native, _transactions
@@ -23,26 +34,35 @@ from fencepost._advisory import Request, Statement
 from fencepost._codes import has_code
 from fencepost._leases import logger
 from fencepost._once import clear_http_status
+from fencepost._once_transactions import (
+    Rows,
+    Transaction,
+    aborted_work,
+    ended_transaction,
+    is_stored,
+    outside_transaction,
+)
 from fencepost._options import Span
 from fencepost._payloads import fingerprint
 from fencepost._results import Results, finish, finish_async
 from fencepost._tables import SHARED
-from fencepost._tasks import left_by_gather, until_ended
+from fencepost._tasks import left_by_gather, postponing_cancellation, until_ended, with_grace
 from fencepost._turns import Turn
-from fencepost._values import Codec
+from fencepost._values import Codec, decode
 from fencepost.errors import Busy, Error, Invalid, NoResult, Unsupported, _with_status
 
 Result = TypeVar("Result")
-Rows = Sequence[Sequence[Any]]
 
 DEFAULT_TABLE = "fencepost_requests"
-_DEFAULT_KEEP = "24h"
+_DEFAULT_KEEP_SECONDS = 24 * 3600.0
 # The limits of all languages.
 _MIN_KEEP_SECONDS = 0.01
 _MAX_KEEP_SECONDS = 365 * 24 * 3600
 _MAX_RESULT_BYTES = 256 * 1024
 # The time that the other steps of a failed `gather` get to finish. One of them may be waiting for the step that failed.
 _GATHER_SECONDS = 5
+# The time that a statement of ours gets to finish after a cancellation. It needs longer only if it waits for a lock.
+_STATEMENT_SECONDS = 1
 _NO_RESULT = b"fencepost has no result"
 
 _calls: ContextVar[tuple[TransactionOnce, ...]] = ContextVar("fencepost.transaction_once", default=())
@@ -56,38 +76,6 @@ class Options(TypedDict, total=False):
     keep_for: Span | None
     wait: Span | None
     table: str
-
-
-class Transaction(abc.ABC):
-    """The caller's transaction, as one call uses it. In statements, parameters are `$1`, `$2` and so on."""
-
-    dialect = "postgresql"
-    is_async = False
-    identity: Hashable
-    """The same for all calls that share the transaction."""
-
-    @abc.abstractmethod
-    async def begin(self, savepoint: str, statement: Statement, *, has_waited: bool) -> Rows:
-        """Set a savepoint, and run the statement. A call that `has_waited` for its turn must begin no transaction."""
-
-    @abc.abstractmethod
-    async def execute(self, statement: Statement) -> Rows:
-        """Run a statement, and return its rows."""
-
-    @abc.abstractmethod
-    async def lock(self, request: Request) -> None:
-        """Take an advisory lock."""
-
-    async def flush(self) -> None:  # noqa: B027
-        """Send the writes that an ORM has kept back. Raise if it knows that the work cannot commit."""
-
-    @abc.abstractmethod
-    async def release(self, statement: Statement | None = None) -> Rows:
-        """Run the statement, and release the savepoint."""
-
-    @abc.abstractmethod
-    async def roll_back(self) -> None:
-        """Undo what followed the savepoint. If that is gone, fail, and leave a transaction that cannot commit."""
 
 
 class TransactionOnce:
@@ -121,10 +109,12 @@ class TransactionOnce:
         self._results = Results(key, codec)
         self._fingerprint = fingerprint(payload)
         self._wait = None if wait is None else _native.seconds(wait)
-        self._keep = _native.seconds(_DEFAULT_KEEP if keep_for is None else keep_for)
-        if not _MIN_KEEP_SECONDS <= self._keep <= _MAX_KEEP_SECONDS:
-            raise Invalid(f"`keep_for` is {keep_for!r}, but must be between 10 ms and 365 days")
-        self._outer = [each for each in _calls.get() if each._encloses(transaction)]
+        self._keep = _seconds_to_keep(keep_for)
+        enclosing = [each for each in _calls.get() if each._is_working]
+        self._depth: int = enclosing[-1]._depth + 1 if enclosing else 0
+        self._outer = next(
+            (each for each in enclosing[::-1] if each._transaction.identity == transaction.identity), None
+        )
 
     def run_blocking(self, work: Callable[[], object]) -> Any:
         """Make the call with a blocking library."""
@@ -132,62 +122,74 @@ class TransactionOnce:
 
     async def run(self, work: Callable[[], object]) -> Any:
         """Make the call."""
-        async with self._taking_turn(self._outer[-1] if self._outer else None) as turn:
-            answer, stored = await self._reserve(has_waited=turn.was_queued)
-            if answer == "repeated":
-                return self._results.decode(bytes(stored).decode())
-            if answer != "ours":
-                raise self._refusal(answer)
-            try:
-                result = await self._work(work)
-                with _explaining_end():
-                    await self._transaction.flush()
-                    text = self._encode(result)
-                    should_clean = await self._store(text)
-            except BaseException:
-                await self._roll_back()
-                raise
-            if should_clean:
-                await self._transaction.execute(self._statement("clean"))
-        return self._results.own(text, result)
-
-    def _encloses(self, transaction: Transaction) -> bool:
-        return self._is_working and self._transaction.identity == transaction.identity
-
-    @contextlib.asynccontextmanager
-    async def _taking_turn(self, outer: TransactionOnce | None) -> AsyncIterator[Turn]:
-        with Turn((TransactionOnce, self._transaction.identity, outer)) as turn:
-            await turn.wait_async() if self._transaction.is_async else turn.wait()
-            yield turn
-
-    async def _reserve(self, *, has_waited: bool) -> tuple[str, Any]:
-        """Return the table's answer and the stored result. The savepoint stays only if the key is ours."""
         transaction = self._transaction
-        statement = self._statement("begin", self._key, self._fingerprint, self._keep)
-        if transaction.dialect == "sqlite":
-            statement = self._statement("sqlite_begin", self._key, self._fingerprint, time.time())
+        with self._turn_inside(self._outer) as turn, contextlib.closing(transaction):
+            await turn.wait_async() if transaction.is_async else turn.wait()
+            await transaction.prepare(has_waited=turn.was_queued)
+            try:
+                answer, stored = await self._reserve()
+                if answer == "ours":
+                    result = await self._work(work)
+                    await self._flush()
+                    text = self._encode(result)
+                    storing = self._store(text)
+                    await (postponing_cancellation(storing) if transaction.is_async else storing)
+                else:
+                    await self._to_its_end(transaction.release())  # a rollback could undo a statement of another task
+            except BaseException:
+                await self._to_its_end(self._roll_back())
+                raise
+        if answer == "ours":
+            return self._results.own(text, result)
+        if answer == "repeated":
+            return self._decode(stored)
+        raise self._refusal(answer)
+
+    def _turn_inside(self, outer: TransactionOnce | None) -> Turn:
+        return Turn((TransactionOnce, self._transaction.identity, outer))
+
+    async def _reserve(self) -> tuple[str, Any]:
+        """Set the savepoint. Return "ours", or the table's answer and the stored result."""
+        transaction = self._transaction
         try:
-            savepoint = f"fencepost_once_{len(self._outer)}"
-            ((answer, stored, lock),) = await transaction.begin(savepoint, statement, has_waited=has_waited)
-            if answer == "busy" and lock is not None and self._wait != 0:
+            if transaction.dialect == "sqlite":
+                return await self._step(self._reserve_in_sqlite())
+            if await self._step(self._begin(self._statement("reserve", self._key, self._fingerprint, self._keep))):
+                return "ours", None
+            answer, stored, lock = await self._step(self._look_up_or_replace())
+            if lock is not None and self._wait != 0:
                 with contextlib.suppress(Busy):
-                    await transaction.lock(Request.of_key(int(lock), self._key, self._wait))
-                    ((answer, stored, _),) = await transaction.execute(statement)
-            if answer == "ours" and transaction.dialect == "sqlite":
-                await transaction.execute(self._statement("sqlite_reserve", self._key, self._fingerprint))
-        except BaseException as error:
-            await self._roll_back()
+                    waiting = transaction.lock(Request.of_key(int(lock), self._key, self._wait))
+                    await (with_grace(waiting, 0) if transaction.is_async else waiting)
+                    answer, stored, _ = await self._step(self._look_up_or_replace())
+            return answer, stored
+        except Exception as error:
             is_missing = has_code(error, _codes.UNKNOWN_TABLE, _codes.UNKNOWN_SCHEMA) or "no such table" in str(error)
-            if is_missing and any(part in str(error) for part in self._table.split(".")):  # and not one of a flush
+            if is_missing and any(part in str(error) for part in self._table.split(".")):  # and not one of a trigger
                 raise Invalid(
                     f"the table {self._table} does not exist, so the work has not run; call `create_once_table` in a "
-                    "migration, or when the program starts"
+                    "migration; if the table has existed before, restore it, since a retry would repeat finished work"
                 ) from error
             if has_code(error, _codes.NO_TRANSACTION):
                 raise outside_transaction("begin one first") from error
             raise
-        if answer != "ours":
-            await transaction.release()  # a rollback could undo a statement of another task
+
+    async def _begin(self, statement: Statement) -> Rows:
+        return await self._transaction.begin(f"fencepost_once_{self._depth}", statement)
+
+    async def _look_up_or_replace(self) -> tuple[str, Any, str | None]:
+        """Return the answer, the stored result, and for a busy key, the advisory lock that we can wait for."""
+        execute = self._transaction.execute
+        if found := await execute(self._statement("look_up", self._key, self._fingerprint)):
+            return found[0][0], found[0][1], None
+        ((is_ours, lock),) = await execute(self._statement("replace", self._key, self._fingerprint, self._keep))
+        return ("ours", None, None) if is_ours else ("busy", None, lock)
+
+    async def _reserve_in_sqlite(self) -> tuple[str, Any]:
+        look_up = self._statement("sqlite_look_up", self._key, self._fingerprint, time.time())
+        ((answer, stored),) = await self._begin(look_up)
+        if answer == "ours":
+            await self._transaction.execute(self._statement("sqlite_reserve", self._key, self._fingerprint))
         return answer, stored
 
     async def _work(self, work: Callable[[], object]) -> object:
@@ -208,8 +210,9 @@ class TransactionOnce:
                 _calls.reset(before)
             # After `gather` has raised, the work's other calls go on, inside our savepoint.
             try:
-                async with self._taking_turn(self):
-                    pass
+                with self._turn_inside(self) as turn:
+                    if turn.was_queued:
+                        await self._to_its_end(turn.wait_async()) if self._transaction.is_async else turn.wait()
             finally:
                 self._is_working = False
 
@@ -223,6 +226,10 @@ class TransactionOnce:
                     task.cancel()
                 await until_ended(*tasks)
 
+    async def _flush(self) -> None:
+        with _explaining_end():
+            await self._transaction.flush()
+
     def _encode(self, result: object) -> str | None:
         text = self._results.encode(result)
         if text is not None and len(text.encode()) <= _MAX_RESULT_BYTES:
@@ -231,25 +238,36 @@ class TransactionOnce:
         logger.warning("%s: the result %s, so a repeated request gets no result", self._key, problem)
         return None
 
-    async def _store(self, text: str | None) -> bool:
-        """Store the result, release the savepoint, and return whether to clean the table."""
+    def _decode(self, stored: Any) -> Any:
+        try:
+            value = decode(bytes(stored).decode())
+        except ValueError as error:  # Rust's `patterns::requests` can store any bytes
+            raise self._refusal("not_kept") from error
+        return self._results.restore(value)
+
+    async def _store(self, text: str | None) -> None:
+        """Store the result, release the savepoint, and now and then remove expired keys."""
         result = None if text is None else text.encode()
         statement = self._statement("keep", self._key, result, self._keep)
         if self._transaction.dialect == "sqlite":
-            statement = self._statement("sqlite_keep", self._key, result or _NO_RESULT, time.time() + self._keep)
-        rows = await self._transaction.release(statement)
-        if not rows:
+            until = time.time() + (self._keep or math.inf)
+            statement = self._statement("sqlite_keep", self._key, result or _NO_RESULT, until)
+        with _explaining_end():
+            rows = await self._transaction.keep(statement)
+        if not is_stored(rows):
             raise ended_transaction()
-        return bool(rows[0][0])
+        if rows[0][0]:
+            await self._transaction.clean(self._statement("clean"))
 
     async def _roll_back(self) -> None:
-        """Undo the call, also if the task is cancelled again. A broken connection must not hide the first error."""
+        with contextlib.suppress(Exception):  # a broken connection must not hide the first error
+            await self._transaction.roll_back()
 
-        async def roll_back() -> None:
-            with contextlib.suppress(Exception):
-                await self._transaction.roll_back()
+    async def _step(self, steps: Coroutine[Any, Any, Result]) -> Result:
+        return await (with_grace(steps, _STATEMENT_SECONDS) if self._transaction.is_async else steps)
 
-        await (until_ended(asyncio.ensure_future(roll_back())) if self._transaction.is_async else roll_back())
+    async def _to_its_end(self, steps: Coroutine[Any, Any, None]) -> None:
+        await (with_grace(steps, math.inf) if self._transaction.is_async else steps)
 
     def _statement(self, name: str, *values: object) -> Statement:
         return Statement(_text(name, self._quoted_table), values)
@@ -274,6 +292,14 @@ def create_statement(dialect: str, table: str) -> str:
     return _text("sqlite_create" if dialect == "sqlite" else "create", _native.quoted_table(table))
 
 
+async def create_table(transaction: Transaction, table: str) -> None:
+    """Create a table of keys unless it exists, and warn if an existing one lacks its index."""
+    await transaction.execute(Statement(create_statement(transaction.dialect, table)))
+    if transaction.dialect == "postgresql":
+        for (warning,) in await transaction.execute(Statement(_text("missing_index", _native.quoted_table(table)))):
+            logger.warning("%s", warning)
+
+
 def without_loop(steps: Coroutine[Any, Any, Result]) -> Result:
     """Run a coroutine that never suspends."""
     try:
@@ -287,32 +313,18 @@ def without_loop(steps: Coroutine[Any, Any, Result]) -> Result:
     raise AssertionError("a blocking library awaits nothing")
 
 
-def with_markers(statement: Statement, marker: str) -> str:
-    """Return the text with a driver's form of a parameter, which has `{}` for the number."""
-    return re.sub(r"\$(\d)", lambda found: marker.format(found[1]), statement.sql)
-
-
-def outside_transaction(remedy: str) -> Invalid:
-    """Return the error for a connection that commits each statement."""
-    return Invalid(f"no transaction is open, so the key would not commit with the work, which has not run; {remedy}")
-
-
-def aborted_work() -> Invalid:
-    """Return the error for work that has returned although its writes cannot commit."""
-    return Invalid(
-        "the transaction was aborted in the work, which has caught a database error, so its writes are rolled back and "
-        "the key is free; let database errors leave the work, or catch them around a savepoint"
-    )
-
-
-def ended_transaction() -> Invalid:
-    """Return the error for work that has committed or rolled back."""
-    error = Invalid(
-        "the work has ended the transaction, so its result is not stored; if it has committed, a retry gets "
-        "`NoResult`; roll back now, and commit after `transaction_once` rather than in its work"
-    )
-    error._is_after_work = True
-    return error
+def _seconds_to_keep(keep_for: Span | None) -> float | None:
+    """Return None for a key that is kept for good."""
+    if keep_for is None:
+        return _DEFAULT_KEEP_SECONDS
+    if keep_for in (math.inf, timedelta.max):
+        return None
+    seconds = _native.seconds(keep_for)
+    if not _MIN_KEEP_SECONDS <= seconds <= _MAX_KEEP_SECONDS:
+        raise Invalid(
+            f"`keep_for` is {keep_for!r}, but must be between 10 ms and 365 days, or `math.inf` to keep it for good"
+        )
+    return seconds
 
 
 @contextlib.contextmanager
@@ -342,14 +354,14 @@ _FOR_TESTS = {
     "sqlite_create": (
         "CREATE TABLE IF NOT EXISTS {table} (key TEXT PRIMARY KEY, fingerprint BLOB, result BLOB, kept_until REAL)"
     ),
-    "sqlite_begin": f"""
+    "sqlite_look_up": f"""
         SELECT CASE
             WHEN stored.key IS NULL OR kept_until <= now THEN 'ours'
             WHEN result IS NULL THEN 'nested'
             WHEN payload IS NOT NULL AND payload IS NOT fingerprint THEN 'other_payload'
             WHEN result = X'{_NO_RESULT.hex()}' THEN 'not_kept'
             ELSE 'repeated'
-        END, result, NULL
+        END, result
         FROM (SELECT $1 AS key, $2 AS payload, $3 AS now) AS given LEFT JOIN {{table}} AS stored USING (key)""",
     "sqlite_reserve": "REPLACE INTO {table} (key, fingerprint) VALUES ($1, $2)",
     "sqlite_keep": (

@@ -8,16 +8,16 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Union, overload
 
 from fencepost import _native
-from fencepost._advisory import Request, Statement
+from fencepost._advisory import Request
 from fencepost._blocks import Block, Leases
 from fencepost._connections import Connected, Rows
 from fencepost._driver_transactions import DriverTransaction
-from fencepost._drivers import dialect_of, is_async, is_idle, is_psycopg, send
+from fencepost._drivers import dialect_of, is_async, is_idle, is_psycopg
 from fencepost._options import Span
 from fencepost._outcomes import holding
 from fencepost._overlaps import taking_turn
 from fencepost._tables import is_mysql, note_error, open_transaction
-from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
 from fencepost._transaction_once import Options as OnceOptions
 from fencepost._values import Codec, Plain
 from fencepost.errors import Invalid, Unsupported
@@ -84,6 +84,8 @@ def transaction_once(connection: Any, key: str, work: Callable[[], object], **op
     store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
 
     `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    A key is kept for 24 hours by default, and for good with `keep_for=math.inf`.
+
     `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`.
 
     Pass a connection of psycopg or psycopg2.
@@ -112,27 +114,32 @@ async def transaction_once_async(
 async def transaction_once_async(
     connection: Any, key: str, work: Callable[[], Awaitable[object]], **options: Any
 ) -> Any:
-    """The same as `transaction_once`, for asyncpg and psycopg's `AsyncConnection`. A cancellation undoes the work."""
+    """The same as `transaction_once`, for asyncpg and psycopg's `AsyncConnection`.
+
+    A call that raises a cancellation has undone its work. If it is already storing the result, it returns that, and the
+    cancellation comes at your next `await`.
+    """
     _refuse_blocking(connection)
     return await TransactionOnce(DriverTransaction(connection), key, **options).run(work)
 
 
 def create_once_table(connection: Any, table: str = DEFAULT_TABLE) -> None:
-    """Create the table of `transaction_once`, unless it exists. Every host can call this at each start.
+    """Create the table of `transaction_once`, unless it exists. Call it in a migration.
 
-    It joins the open transaction, or else commits its own.
+    At each start, it would replace a lost table with an empty one, and retries would repeat finished work. It joins the
+    open transaction, or else commits its own, and logs a warning if an existing table lacks its index.
     """
     _refuse_async(connection, "create_once_table_async")
-    statement = create_statement(dialect_of(connection), table)
+    transaction = DriverTransaction(connection)
     with _own_transaction(connection) if is_idle(connection) else contextlib.nullcontext():
-        send(connection, [statement])
+        without_loop(create_table(transaction, table))
 
 
 async def create_once_table_async(connection: Any, table: str = DEFAULT_TABLE) -> None:
     """The same as `create_once_table`, for asyncpg and psycopg's `AsyncConnection`."""
     _refuse_blocking(connection)
     async with connection.transaction():
-        await DriverTransaction(connection).execute(Statement(create_statement("postgresql", table)))
+        await create_table(DriverTransaction(connection), table)
 
 
 @contextlib.contextmanager

@@ -26,7 +26,7 @@ from fencepost._sqlalchemy_provisional import reload
 from fencepost._sqlalchemy_rows import Connected, connect, refuse_eager_models
 from fencepost._sqlalchemy_transactions import SessionOrConnection, acquire, connection_of, wait_for
 from fencepost._tables import failed_transaction, open_transaction
-from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement, create_table, without_loop
 from fencepost._transaction_once import Options as OnceOptions
 from fencepost._transactions import has_changes, is_autocommit, watch_sqlalchemy
 from fencepost._turns import Turn
@@ -35,6 +35,9 @@ from fencepost.errors import Invalid
 from fencepost.sql import install_statements, removal_statements
 
 if TYPE_CHECKING:
+    from types import ModuleType
+
+    from alembic.operations import Operations
     from sqlalchemy.ext.asyncio import AsyncConnection, AsyncEngine, AsyncSession, async_scoped_session
     from typing_extensions import Unpack
 
@@ -69,6 +72,8 @@ _STORE_TABLES = {
     "claims": {"namespace", "name", "ticket", "holds", "claimant"},
     "cells": {"namespace", "key", "value", "version", "writer"},
 }
+# The user can give a table of keys any name.
+_ONCE_COLUMNS = {"key", "fingerprint", "result", "kept_until"}
 
 watch_sqlalchemy()
 
@@ -160,6 +165,8 @@ def transaction_once(
     store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
 
     `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    A key is kept for 24 hours by default, and for good with `keep_for=math.inf`.
+
     `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`. If the session has several databases, `model`
     chooses one. The session is flushed before and after the work.
     """
@@ -198,25 +205,35 @@ async def transaction_once_async(
 async def transaction_once_async(
     session: _Async, key: str, work: Callable[[], Awaitable[object]], *, model: type | None = None, **options: Any
 ) -> Any:
-    """The same as `transaction_once`, for asyncio. The work runs in the caller's task, and a cancellation undoes it."""
+    """The same as `transaction_once`, for asyncio. The work runs in the caller's task.
+
+    A call that raises a cancellation has undone its work. If it is already storing the result, it returns that, and the
+    cancellation comes at your next `await`.
+    """
     unscoped = _unscoped(session)
     if not hasattr(unscoped, "run_sync"):
         raise Invalid(f"a {type(unscoped).__name__} has no transaction for asyncio; pass an AsyncSession")
     return await TransactionOnce(SessionOrConnection(unscoped, model), key, **options).run(work)
 
 
-def create_once_table(session: _Blocking | sa.Engine, table: str = DEFAULT_TABLE) -> None:
-    """Create the table of `transaction_once`, unless it exists. Every host can call this at each start.
+def create_once_table(session: _Blocking | sa.Engine | ModuleType | Operations, table: str = DEFAULT_TABLE) -> None:
+    """Create the table of `transaction_once`, unless it exists. Call it in a migration, and pass Alembic's `op`.
 
-    It joins the open transaction, or else commits its own. In an Alembic migration, pass `op.get_bind()`.
+    Give Alembic our `include_object` too, or autogenerate drops the table. You can also pass an engine, a connection or
+    a session. The call joins the open transaction, or else commits its own, and logs a warning if an existing table
+    lacks its index.
     """
+    target: Any = session
+    if hasattr(target, "get_context"):
+        if target.get_context().as_sql:  # `alembic upgrade --sql` has no connection
+            return _execute(target, [create_statement(_dialect(target), table)])
+        target = target.get_bind()
     with contextlib.ExitStack() as ends:
-        given = ends.enter_context(session.connect()) if isinstance(session, sa.Engine) else session
+        given = ends.enter_context(target.connect()) if isinstance(target, sa.Engine) else target
         opened = _blocking(given, "await create_once_table_async(…)")
         if not opened.in_transaction():
             ends.enter_context(opened.begin())
-        connection = connection_of(opened, None)
-        connection.exec_driver_sql(create_statement(connection.dialect.name, table))
+        without_loop(create_table(SessionOrConnection(connection_of(opened, None), None), table))
 
 
 async def create_once_table_async(session: _Async | AsyncEngine, table: str = DEFAULT_TABLE) -> None:
@@ -370,7 +387,7 @@ def fence_on_create(model: type | sa.Table, *, column: str = "fence", lock: str 
 
 
 def include_object(_item: object, name: str | None, kind: str, reflected: bool, in_models: object) -> bool:
-    """Keep Alembic's autogenerate from dropping the store's tables, and what fenced tables need, such as `fence`."""
+    """Keep Alembic's autogenerate from dropping the store's tables, tables of keys, and columns such as `fence`."""
     is_ours = (kind == "table" and _is_our_table(_item, str(name))) or (kind == "column" and name in _COLUMNS)
     return not (is_ours and reflected and in_models is None)
 
@@ -378,7 +395,8 @@ def include_object(_item: object, name: str | None, kind: str, reflected: bool, 
 def _is_our_table(table: object, name: str) -> bool:
     if name in _STORE_TABLES and isinstance(table, sa.Table):
         return _STORE_TABLES[name].issubset(table.columns.keys())
-    return name.startswith("fencepost_")
+    has_keys = isinstance(table, sa.Table) and _ONCE_COLUMNS.issubset(table.columns.keys())
+    return has_keys or name.startswith("fencepost_")
 
 
 def _dialect(op: Any) -> str:

@@ -19,7 +19,7 @@ from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
 import fencepost
-from fencepost.sqlalchemy import create_once_table, create_once_table_async, transaction_once_async
+from fencepost.sqlalchemy import create_once_table, transaction_once_async
 
 
 def current_user(user: Annotated[str, fastapi.Header()] = "1") -> SimpleNamespace:
@@ -33,7 +33,6 @@ NAMES = {
     "StreamingResponse": StreamingResponse,
     "contextlib": contextlib,
     "fencepost": fencepost,
-    "create_once_table_async": create_once_table_async,
     "transaction_once_async": transaction_once_async,
     "quote": quote,
     "re": re,

@@ -54,8 +54,22 @@ def bank(servers: Servers) -> Iterator[str]:
         url = sa.make_url(servers["postgres"].url).set(database="cases").render_as_string(hide_password=False)
         strict = [statement for name in TABLE["strict"] for statement in sql.install_statements("postgresql", name)]
         Shop(url).execute(*TABLE["schema"], *strict)
+        Shop(url).execute(*TABLE["fill"])
         yield url
         admin.execute("DROP DATABASE cases WITH (FORCE)")
+
+
+@contextlib.contextmanager
+def reading_few_rows(other: Any) -> Iterator[None]:
+    """Fails if the block has scanned a filled table. It ends all sessions but this one."""
+
+    def rows_read() -> int:
+        other.execute(TABLE["end_sessions"])
+        return int(other.execute(TABLE["rows_read"]).fetchone()[0])
+
+    before = rows_read()
+    yield
+    assert rows_read() - before < TABLE["max_rows_read"]
 
 
 class Play:
@@ -190,7 +204,7 @@ def outcome(error: Exception) -> str:
     ],
 )
 def test_fenced(bank: str, fencepost_store: MemoryStore, library: str, case: Case) -> None:
-    with psycopg.connect(bank, autocommit=True) as other, ThreadPoolExecutor() as threads:
+    with psycopg.connect(bank, autocommit=True) as other, reading_few_rows(other), ThreadPoolExecutor() as threads:
         other.execute(";".join(TABLE["reset"]))
         other.execute(case.get("before", "SELECT"))
         play = Play(case, bank, other, fencepost_store)
@@ -316,4 +330,4 @@ def test_no_overload_in_the_search_path_is_called(bank: str, fencepost_store: Me
         with sql.fenced(connection, fencepost_store.locks.lock("a"), sql.Rows("accounts", id=[1, 2])) as cursor:
             sql.transaction_lock(connection, list("abcde"), wait=1)
             cursor.execute("DELETE FROM accounts WHERE id = 2")
-        assert connection.execute("SELECT id FROM accounts").fetchall() == [(1,)]
+        assert connection.execute("SELECT id FROM accounts WHERE id < 1000").fetchall() == [(1,)]

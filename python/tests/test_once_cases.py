@@ -10,9 +10,9 @@ from typing import Any
 
 import psycopg
 import pytest
-from once_callers import ASYNC, BLOCKING, DATABASE_ERRORS, Caller, Rollback, transact
+from once_callers import ASYNC, BLOCKING, DATABASE_ERRORS, Body, Caller, Rollback, transact, transact_each
 from shops import Shop
-from test_database_cases import TABLE, Case, Thrown
+from test_database_cases import TABLE, Case, Thrown, reading_few_rows
 from test_database_cases import bank as bank
 from test_work_endings import throw
 
@@ -71,7 +71,7 @@ def check_call(caller: Caller, call: Case) -> None:
     assert found == (call["outcome"], call.get("result", returns) if call["outcome"] == "returned" else None)
 
 
-def play(url: str, library: str, case: Case) -> None:
+def transactions_of(case: Case) -> list[tuple[Body, bool]]:
     def body(transaction: Case, caller: Caller) -> None:
         if "isolation" in transaction:
             caller.execute(f"SET TRANSACTION ISOLATION LEVEL {transaction['isolation']}")
@@ -80,16 +80,26 @@ def play(url: str, library: str, case: Case) -> None:
         if transaction.get("rollback"):
             raise Rollback
 
-    for transaction in case["transactions"]:
-        transact(url, library, functools.partial(body, transaction), autocommit=transaction.get("autocommit", False))
+    return [(functools.partial(body, each), each.get("autocommit", False)) for each in case["transactions"]]
 
 
-@pytest.mark.parametrize("case", TABLE["transaction_once"], ids=lambda case: case["name"])
 @pytest.mark.parametrize("library", [*BLOCKING, *ASYNC])
-def test_transaction_once(bank: str, other: Any, library: str, case: Case) -> None:
-    other.execute(case.get("before", "SELECT"))
-    play(bank, library, case)
-    assert other.execute(TABLE["entries"]).fetchone() == (case["entries"],)
+def test_transaction_once(bank: str, other: Any, library: str) -> None:
+    def all_cases() -> Iterator[tuple[Body, bool]]:
+        for case in TABLE["transaction_once"]:
+            print(case["name"])
+            other.execute(";".join([*TABLE["reset"], TABLE["reset_keys"], case.get("before", "SELECT")]))
+            yield from transactions_of(case)
+            assert other.execute(TABLE["entries"]).fetchone() == (case["entries"],)
+
+    def before_and_after_filling() -> Iterator[tuple[Body, bool]]:
+        yield from all_cases()
+        other.execute(TABLE["fill_keys"])
+        yield from all_cases()
+
+    other.execute(TABLE["empty_keys"])
+    with reading_few_rows(other):
+        transact_each(bank, library, before_and_after_filling())
 
 
 @pytest.mark.quick
@@ -108,7 +118,7 @@ def test_on_sqlite_it_works_only_in_a_test(tmp_path: Path, library: str) -> None
     for case in cases:
         shop.execute("DELETE FROM ledger", "DELETE FROM fencepost_requests")
         with MemoryStore():
-            play(shop.url, library, case)
+            transact_each(shop.url, library, transactions_of(case))
         with shop.engine.connect() as connection:
             entries = connection.exec_driver_sql("SELECT entry FROM ledger ORDER BY entry").scalars()
             assert " ".join(map(str, entries)) == case["entries"], case["name"]

@@ -5,8 +5,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import hashlib
+import math
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from decimal import Decimal
 from typing import Any
 
@@ -31,7 +34,8 @@ from typing_extensions import assert_type
 import fencepost
 import fencepost.django
 import fencepost.sqlalchemy
-from fencepost import sql
+from fencepost import _native, sql
+from fencepost._payloads import bytes_or_json, fingerprint
 from fencepost.django.management.commands import flush
 from fencepost.testing import MemoryStore
 
@@ -284,8 +288,10 @@ def test_hosts_can_create_the_table_together_and_old_keys_leave_it(bank: str, ot
         other.execute("""INSERT INTO "Own-Keys" VALUES ('old', NULL, '1', now() - interval '1 h')""")
 
         def call_often(caller: Caller, library: str = library) -> None:
-            for number in range(120):  # one call in eight cleans
+            for number in range(2000):  # one call in 32 cleans
                 caller.once(f"{library}/{number}", int, table=table)
+                if not caller.value("""SELECT count(*) FROM "Own-Keys" WHERE key = 'old'"""):
+                    break
 
         transact(bank, library, call_often)
         assert not other.execute("""SELECT FROM "Own-Keys" WHERE key = 'old'""").fetchall()
@@ -295,7 +301,7 @@ def test_hosts_can_create_the_table_together_and_old_keys_leave_it(bank: str, ot
     "title", ["Run work once in a transaction", "Place an order with Django", "Place an order with SQLAlchemy"]
 )
 def test_the_recipes_of_the_manual(bank: str, other: Any, title: str) -> None:
-    other.execute("DROP TABLE IF EXISTS orders, fencepost_requests; CREATE TABLE orders (id serial, total int)")
+    other.execute("DROP TABLE IF EXISTS orders; CREATE TABLE orders (id serial, total int)")
     shop = Shop(bank)
     names = {"connection": other, "Session": Session, "engine": shop.engine, "transaction": transaction, "Order": Order}
 
@@ -304,7 +310,6 @@ def test_the_recipes_of_the_manual(bank: str, other: Any, title: str) -> None:
 
     with shop.django():
         if "Django" in title:
-            fencepost.django.create_once_table()
             state = ProjectState()
             fields: Any = [("id", models.AutoField(primary_key=True)), ("total", models.IntegerField())]
             migrations.CreateModel("Order", fields, {"db_table": "orders"}).state_forwards("shop", state)
@@ -315,12 +320,47 @@ def test_the_recipes_of_the_manual(bank: str, other: Any, title: str) -> None:
 
 @pytest.mark.quick
 @pytest.mark.usefixtures("fencepost_store")
-@pytest.mark.parametrize("keep_for", [0, 0.001, "366d"])
-def test_keep_for_has_the_limits_of_once(keep_for: float | str) -> None:
+@pytest.mark.parametrize("keep_for", [0, 0.001, "366d", timedelta(days=366)])
+def test_keep_for_has_the_limits_of_once(keep_for: float | str | timedelta) -> None:
     with Session(sa.create_engine("sqlite://")) as session:
         fencepost.sqlalchemy.create_once_table(session)
         with pytest.raises(fencepost.Invalid, match="between 10 ms and 365 days"):
             fencepost.sqlalchemy.transaction_once(session, "k", lambda: 1, keep_for=keep_for)
+
+
+@pytest.mark.parametrize("library", [*BLOCKING, *ASYNC])
+def test_a_key_is_kept_for_a_day_or_for_good(bank: str, other: Any, library: str) -> None:
+    def body(caller: Caller) -> None:
+        for key, keep_for in {"a": None, "b": math.inf, "c": timedelta.max}.items():
+            assert [caller.once(key, work, keep_for=keep_for) for work in (int, pytest.fail)] == [0, 0]
+
+    transact(bank, library, body)
+    hours = "round(extract(epoch FROM kept_until) / 3600 - extract(epoch FROM now()) / 3600)"
+    kept = other.execute(f"SELECT {hours} FROM fencepost_requests WHERE key IN ('a', 'b', 'c') ORDER BY key")
+    assert [float(each) for (each,) in kept] == [24, math.inf, math.inf]
+
+
+@pytest.mark.parametrize("stored", [b"done", b"\xff", b""])
+def test_a_stored_result_that_is_not_json_counts_as_not_kept(other: Any, stored: bytes) -> None:
+    other.execute("INSERT INTO fencepost_requests VALUES ('k', NULL, %s, 'infinity')", [stored])
+    with other.transaction(), pytest.raises(fencepost.NoResult) as refusal:
+        sql.transaction_once(other, "k", pytest.fail)
+    assert refusal.value.http_status == 410
+
+
+@pytest.mark.quick
+def test_a_file_in_a_payload_is_hashed_without_being_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
+    payload_bytes, lengths = _native.payload_bytes, []
+
+    def measuring(json: str) -> bytes | None:
+        lengths.append(len(json))
+        return payload_bytes(json)
+
+    monkeypatch.setattr(_native, "payload_bytes", measuring)
+    file = bytes(range(256)) * 100
+    for payload in ({"z": file, "a": [bytearray(b"?"), b"", 1.0, memoryview(file)[::2]]}, [{b"b", b"\xff", "c"}]):
+        assert fingerprint(payload) == hashlib.sha256(payload_bytes(str(bytes_or_json(payload))) or b"").digest()
+    assert max(lengths) < 1000
 
 
 def test_a_cursor_is_refused_with_the_line_to_write(other: Any) -> None:

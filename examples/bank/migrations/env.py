@@ -12,7 +12,7 @@ from fencepost.sqlalchemy import include_object
 
 
 def _migrate(connection: Connection) -> None:
-    # Without `include_object`, autogenerate would drop the column `fence`.
+    # Without `include_object`, autogenerate would drop the column `fence` and the table of keys.
     context.configure(connection, target_metadata=Base.metadata, include_object=include_object)
     context.run_migrations()
 

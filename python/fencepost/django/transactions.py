@@ -15,7 +15,7 @@ from fencepost._options import Span
 from fencepost._outcomes import holding
 from fencepost._overlaps import taking_turn
 from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
-from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement
+from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
 from fencepost._transaction_once import Options as OnceOptions
 from fencepost._values import Codec, Plain
 from fencepost.django._rows import Connected, loads_related_rows
@@ -72,15 +72,19 @@ def transaction_once(key: str, work: Callable[[], object], *, using: str = DEFAU
     store, only the table that `create_once_table` makes, and **doesn't know the keys of `locks.once`**.
 
     `payload`, `keep_for`, `codec` and `wait`, and the errors with their `http_status`, are those of `locks.once`.
+    A key is kept for 24 hours by default, and for good with `keep_for=math.inf`.
+
     `table` is the table of the keys, as `TABLE` or `SCHEMA.TABLE`. Call it inside `atomic` or `fenced`.
     """
     return TransactionOnce(Atomic(connections[using]), key, **options).run_blocking(work)
 
 
 def create_once_table(table: str = DEFAULT_TABLE, *, using: str = DEFAULT_DB_ALIAS) -> None:
-    """Create the table of `transaction_once`, unless it exists. Call it in a migration, with `RunPython`."""
-    with connections[using].cursor() as cursor:
-        cursor.execute(create_statement(connections[using].vendor, table))
+    """Create the table of `transaction_once`, unless it exists. Call it in a migration, with `RunPython`.
+
+    It logs a warning if an existing table lacks its index.
+    """
+    without_loop(create_table(Atomic(connections[using]), table))
 
 
 @contextlib.contextmanager

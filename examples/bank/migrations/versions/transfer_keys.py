@@ -10,9 +10,8 @@ down_revision = "first_tables"
 
 def upgrade() -> None:
     """Create the table of `transaction_once`."""
-    create_once_table(op.get_bind())
+    create_once_table(op)
 
 
 def downgrade() -> None:
-    """Drop it."""
-    op.drop_table("fencepost_requests")
+    """Keep the table, because without its keys, a retry would repeat its transfer."""

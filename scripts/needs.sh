@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # Functions that the scripts share. Each need_… function names a missing tool in one line. Source this file.
 
-export LAST_RELEASE=dbd5123e
+export LAST_RELEASE=8b82fadf
 
 fail() {
     echo "$1" >&2

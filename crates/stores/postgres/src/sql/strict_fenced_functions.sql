@@ -4,9 +4,6 @@
     -- They run with the caller's permissions, so everybody may call them. Their last parameter is the caller's search_path, which
     -- they need for the user's tables, and could not read once their own applies. The parameters have no names, because
     -- PostgREST would then offer the functions to the users of a web application.
-    --
-    -- The installation of 0.2.0 knows none of these names, so it leaves them alone. They need nothing from the triggers
-    -- that it would put back.
     SELECT routines || array_agg(format(
         'CREATE OR REPLACE FUNCTION %1$s(%2$s, text DEFAULT current_setting(''search_path'')) RETURNS %3$s LANGUAGE plpgsql %4$s '
         'SET search_path = pg_catalog, pg_temp AS %5$L; GRANT EXECUTE ON FUNCTION %1$s(%2$s, text) TO PUBLIC',

@@ -1,13 +1,10 @@
     -- A step of strict_table.sql: lists in `routines` the statements for those of the schema's functions that are missing
     -- or out of date. Only their owner can replace them, and strict_warnings.sql reports those that stay unsafe.
     --
-    -- A transaction calls one of the first four before it writes. Each one sets `fencepost.fence` to
+    -- A transaction calls one of them before it writes. Each one sets `fencepost.fence` to
     --     TRANSACTION:FENCE, TRANSACTION:bypass, or TRANSACTION:FENCE:MODE and a line `LOCK<tab>FENCE` for each lease.
     -- The setting names its transaction, so a value that somebody sets for a whole session does not count.
     -- With several leases, the first FENCE is the word `several`, which tables of 0.1.2 reject.
-    --
-    -- Only Python hosts of 0.2.0 call `recheck`, and without it they would silently lose their commit guard during a rollout.
-    -- Its statement needs the caller's permissions and search_path, so it qualifies its names instead of setting a path.
     SELECT array_agg(format('CREATE OR REPLACE FUNCTION %s.fencepost_%s(%s) RETURNS void LANGUAGE plpgsql %s AS %L',
         home, routine, parameters, 'SET ' || setting, source))
     INTO routines
@@ -36,18 +33,8 @@
             PERFORM set_config('fencepost.fence', concat(txid_current(), ':',
                 CASE WHEN earlier IS NULL THEN fence::text ELSE 'several' END, ':write',
                 earlier, E'\n', lock, E'\t', fence), true);
-        END $$),
-        ('recheck', 'statement text, expected bigint', 'text, bigint', $$
-        DECLARE
-            updated bigint;
-        BEGIN
-            EXECUTE statement;
-            GET DIAGNOSTICS updated = ROW_COUNT;
-            IF updated OPERATOR(pg_catalog.<) expected THEN
-                RAISE EXCEPTION 'a named row is deleted, so the table cannot check this commit' USING ERRCODE = 'FP012';
-            END IF;
         END $$)
     ) AS wanted (routine, parameters, types, source)
-    CROSS JOIN LATERAL (SELECT CASE WHEN routine <> 'recheck' THEN 'search_path=pg_catalog, pg_temp' END) AS path (setting)
+    CROSS JOIN (VALUES ('search_path=pg_catalog, pg_temp')) AS path (setting)
     LEFT JOIN pg_proc AS f ON f.oid = to_regprocedure(format('%s.fencepost_%s(%s)', home, routine, types))
     WHERE f.oid IS NULL OR pg_has_role(proowner, 'USAGE') AND (prosrc, proconfig[1]) IS DISTINCT FROM (source, setting);

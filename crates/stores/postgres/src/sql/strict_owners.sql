@@ -13,7 +13,7 @@
         FROM (
             SELECT 'FUNCTION', oid::regprocedure::text, proowner, proname !~ '^fencepost_deleted_' FROM pg_proc
             WHERE oid = to_regprocedure(tombstones || '()')
-                OR pronamespace = home AND proname ~ '^fencepost_(set_fence|bypass_fence|advance|add_fence|recheck|begin_work|[a-z]+_rows)$'
+                OR pronamespace = home AND proname ~ '^fencepost_(set_fence|bypass_fence|advance|add_fence|begin_work|[a-z]+_rows)$'
             UNION ALL
             -- The refusal rolls back a side table that this installation has created for the owner of the other one.
             SELECT 'TABLE IF EXISTS', oid::regclass::text, relowner, false FROM pg_class

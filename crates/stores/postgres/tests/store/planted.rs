@@ -217,7 +217,6 @@ async fn a_strict_table_runs_nothing_of_anothers() {
             write(call).unwrap();
         }
         assert!(write("set_fence(6)").unwrap_err().contains("stale"));
-        server.sql(database, "SELECT fencepost_recheck('SELECT', 1)");
 
         // A migration goes on with its own path after each statement, whether or not that changes the table.
         for statements in [table.removal_statements(), table.install_statements(), table.install_statements()] {

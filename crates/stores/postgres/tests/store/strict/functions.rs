@@ -7,7 +7,7 @@ use tokio_postgres::Client;
 
 use super::{ACCEPTED, ORDERS, connected, outcome, strict};
 
-const LAST_RELEASE: &str = include_str!("../strict_0_2_0.sql");
+const WITHOUT_FUNCTIONS: &str = include_str!("../strict_0_2_0.sql");
 const NEWER_HOLDER: &str = "SELECT fencepost_advance('a', 8)";
 
 /// A call under the fence 7 of the lock `a`. `row` and `options` are fields in JSON.
@@ -264,15 +264,15 @@ async fn calls_under_one_lease_take_turns_but_a_successor_does_not_wait() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_refresh_outlasts_the_installation_of_the_last_release() {
+async fn a_refresh_outlasts_the_installation_of_an_older_release() {
     let server = PostgresServer::start();
-    server.sql("postgres", &format!("{ORDERS}; {LAST_RELEASE}; {NEWER_HOLDER}; DELETE FROM orders WHERE id = 2"));
+    server.sql("postgres", &format!("{ORDERS}; {WITHOUT_FUNCTIONS}; {NEWER_HOLDER}; DELETE FROM orders WHERE id = 2"));
     let client = connected(&server.url("postgres")).await;
     assert_eq!(run(&client, "fencepost_advance_rows", &order(1, "")).await.unwrap_err(), "42883");
 
     install(&server, "postgres", "orders").await;
     for damage in ["", "DROP TRIGGER fencepost_after ON orders;"] {
-        server.sql("postgres", &format!("{damage} {LAST_RELEASE}"));
+        server.sql("postgres", &format!("{damage} {WITHOUT_FUNCTIONS}"));
         let advanced = begin(&client, &order(1, "")).await;
         assert_eq!(verdict(&client, &advanced).await, ACCEPTED);
     }

@@ -63,7 +63,6 @@ async fn installing_again_repairs_each_kind_of_damage() {
         "DROP TABLE fencepost_deleted_orders",
         "DROP TABLE fencepost_former_orders",
         "DROP FUNCTION fencepost_add_fence",
-        "DROP FUNCTION fencepost_recheck",
         "DROP FUNCTION fencepost_visit_rows",
         "ALTER FUNCTION fencepost_check_rows SECURITY DEFINER",
         "ALTER FUNCTION fencepost_advance_rows RESET search_path",

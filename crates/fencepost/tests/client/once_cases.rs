@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 use crate::{
     open_on,
-    table_cases::{Failure, cases, list, server_with_schema, text, texts},
+    table_cases::{Failure, assert_few_rows_read, cases, list, server_with_schema, text, texts},
     table_faults::{PATIENCE, one_connection},
     tables::static_sql,
 };
@@ -43,16 +43,19 @@ async fn transaction_once_passes_the_cases_of_all_languages() {
     let mut db = PgConnection::connect(&server.url("postgres")).await.unwrap();
     create_once_table(&other).await.unwrap();
 
-    for case in list(&table["transaction_once"]) {
-        println!("{}", case["name"]);
-        reset(&table, &other).await;
-        if case["before"].is_string() {
-            other.execute(text(&case["before"])).await.unwrap();
+    for preparation in ["empty_keys", "fill_keys"] {
+        other.execute(text(&table[preparation])).await.unwrap();
+        for case in list(&table["transaction_once"]) {
+            println!("{}", case["name"]);
+            reset(&table, &other).await;
+            if case["before"].is_string() {
+                other.execute(text(&case["before"])).await.unwrap();
+            }
+            for transaction in list(&case["transactions"]) {
+                timeout(PATIENCE, play(transaction, &mut db)).await.unwrap();
+            }
+            assert_eq!(value_of(&table["entries"], &other).await, text(&case["entries"]));
         }
-        for transaction in list(&case["transactions"]) {
-            timeout(PATIENCE, play(transaction, &mut db)).await.unwrap();
-        }
-        assert_eq!(value_of(&table["entries"], &other).await, text(&case["entries"]));
     }
 
     for case in list(&table["payloads"]) {
@@ -63,6 +66,7 @@ async fn transaction_once_passes_the_cases_of_all_languages() {
         transaction.commit().await.unwrap();
         assert_eq!(value_of(&table["fingerprint"], &other).await, text(&case["fingerprint"]), "{case}");
     }
+    assert_few_rows_read(&table, &server);
 }
 
 async fn play(transaction: &Value, db: &mut PgConnection) {

@@ -53,7 +53,15 @@ pub(crate) fn server_with_schema(table: &Value) -> PostgresServer {
     for name in texts(&table["strict"]) {
         server.sql("postgres", &FencedTable::new(name).unwrap().strict().install_statements().join(";"));
     }
+    server.sql("postgres", &texts(&table["fill"]).join(";"));
     server
+}
+
+/// Ends all sessions, so that they report their counts, and checks that none of them has scanned a filled table.
+pub(crate) fn assert_few_rows_read(table: &Value, server: &PostgresServer) {
+    server.sql("postgres", text(&table["end_sessions"]));
+    let rows: u64 = server.value("postgres", text(&table["rows_read"])).parse().unwrap();
+    assert!((1..table["max_rows_read"].as_u64().unwrap()).contains(&rows), "{rows} rows were read");
 }
 
 struct Bank {
@@ -87,6 +95,7 @@ async fn run_fenced_passes_the_cases_of_all_languages() {
             _ = take(&bank.locks, lock).await.release().await.unwrap();
         }
     }
+    assert_few_rows_read(&bank.table, &server);
 }
 
 impl Bank {

@@ -1,5 +1,8 @@
-//! `transaction_once` beside other transactions, and when it is dropped or cut off. The cases that all languages share are
-//! in `once_cases.rs`.
+//! `transaction_once` beside other transactions. The cases that all languages share are in `once_cases.rs`.
+
+mod connections;
+mod sequences;
+mod table;
 
 use std::{assert_matches, time::Duration};
 
@@ -9,7 +12,7 @@ use fencepost::{
     sqlx::{Error, Refusal, TransactionOnce, create_once_table, transaction_once},
 };
 use fencepost_servers::PostgresServer;
-use futures_util::{FutureExt, future::join_all};
+use futures_util::future::join_all;
 use sqlx::{Executor, PgConnection, PgPool};
 
 use crate::open;
@@ -76,8 +79,9 @@ async fn a_waiter_does_the_work_if_the_first_caller_dies() {
 #[ignore = "needs PostgreSQL"]
 async fn a_result_that_commits_between_the_lookup_and_the_lock_is_found() {
     let (server, pool) = shop().await;
-    let gate = "CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql
-                    AS 'BEGIN PERFORM pg_advisory_xact_lock(1); RETURN NULL; END';
+    // The first caller passes this gate, and the second stops there before its second insert, which follows its look-up.
+    let gate = "CREATE SEQUENCE inserts; CREATE FUNCTION gate() RETURNS trigger LANGUAGE plpgsql
+                    AS 'BEGIN IF nextval(''inserts'') <> 3 THEN PERFORM pg_advisory_xact_lock(1); END IF; RETURN NULL; END';
                 CREATE TRIGGER gate BEFORE INSERT ON fencepost_requests EXECUTE FUNCTION gate()";
     server.sql("postgres", gate);
     let mut first = pool.begin().await.unwrap();
@@ -107,33 +111,6 @@ async fn a_snapshot_from_before_the_result_fails_rather_than_repeat_the_work() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_dropped_call_leaves_the_key_with_its_work_and_never_loses_the_callers_writes_silently() {
-    let (server, pool) = shop().await;
-    server.sql("postgres", "CREATE TABLE notes ()");
-    let mut committed = 0;
-    for polls in 1.. {
-        let mut transaction = pool.begin().await.unwrap();
-        transaction.execute("INSERT INTO notes DEFAULT VALUES").await.unwrap();
-        let once = transaction_once(&polls.to_string());
-        let mut call = Box::pin(once.run(&mut transaction, async |db| insert(db).await));
-        let mut has_returned = false;
-        for _ in 0..polls {
-            has_returned = has_returned || call.as_mut().now_or_never().is_some();
-            tokio::time::sleep(Duration::from_millis(3)).await;
-        }
-        drop(call);
-
-        committed += u32::from(transaction.commit().await.is_ok());
-        assert_eq!(count(&server, "notes"), committed, "after {polls} polls");
-        assert_eq!(count(&server, "orders"), count(&server, "fencepost_requests"), "after {polls} polls");
-        if has_returned {
-            break;
-        }
-    }
-}
-
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
 async fn work_that_commits_by_itself_is_not_repeated() {
     let (server, pool) = shop().await;
     let mut transaction = pool.begin().await.unwrap();
@@ -149,26 +126,71 @@ async fn work_that_commits_by_itself_is_not_repeated() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn old_keys_go_away_by_themselves_and_a_role_needs_no_permission_for_that() {
+async fn work_that_rolls_back_by_itself_leaves_the_key_free() {
     let (server, pool) = shop().await;
-    let old = "INSERT INTO fencepost_requests SELECT 'old' || n, NULL, '1', now() FROM generate_series(1, 100) AS n";
-    let role = "CREATE ROLE shop LOGIN; GRANT SELECT, INSERT, UPDATE ON fencepost_requests TO shop";
-    server.sql("postgres", &format!("{old}; {role}"));
-    let make_keys = async |pool: &PgPool, prefix: &str| {
-        let mut transaction = pool.begin().await.unwrap();
-        for key in 0..200 {
-            let once = transaction_once(&format!("{prefix}{key}"));
-            once.run(&mut transaction, async |_| Ok::<_, Error>(())).await.unwrap();
-        }
-        transaction.commit().await.unwrap();
-    };
+    let mut transaction = pool.begin().await.unwrap();
+    let rolling_back = transaction_once("k").run(&mut transaction, async |db| {
+        let id = insert(db).await?;
+        db.execute("ROLLBACK").await?;
+        Ok(id)
+    });
+    assert_matches!(rolling_back.await, Err(Error::Invalid(message)) if message.contains("ended the transaction"));
+    order(pool.clone(), transaction_once("k")).await.unwrap();
+    assert_eq!(count(&server, "orders"), 1);
+}
 
-    let limited = PgPool::connect(&server.url("postgres").replace("//postgres", "//shop")).await.unwrap();
-    create_once_table(&limited).await.unwrap();
-    make_keys(&limited, "a").await;
-    assert_eq!(count(&server, "fencepost_requests"), 300);
-    make_keys(&pool, "b").await;
-    assert_eq!(count(&server, "fencepost_requests"), 400);
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn unrelated_keys_do_not_fail_each_other_at_serializable() {
+    let (server, pool) = shop().await;
+    let mut open = Vec::new();
+    for _ in 0..8 {
+        open.push(pool.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1").await.unwrap());
+    }
+    // The removal of old keys reads the table, so one transaction takes its lock and keeps the others from it.
+    let mut pruner = pool.begin().await.unwrap();
+    table::clean(&mut pruner).await;
+    for (key, transaction) in open.iter_mut().enumerate() {
+        transaction_once(&key.to_string()).run(transaction, async |db| insert(db).await).await.unwrap();
+    }
+    for transaction in open {
+        transaction.commit().await.unwrap();
+    }
+    assert_eq!(count(&server, "orders"), 8);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn it_shares_its_keys_with_hosts_of_0_3_0() {
+    let (_server, pool) = shop().await;
+    let old_host = async |db: &mut PgConnection, key: &str| -> String {
+        let begin = sqlx::query_scalar(include_str!("transaction_once/begin_0_3_0.sql"));
+        begin.bind(key).bind(None::<Vec<u8>>).bind(60.0).fetch_one(db).await.unwrap()
+    };
+    let (mut old, mut new) = (pool.begin().await.unwrap(), pool.begin().await.unwrap());
+    assert_eq!(old_host(&mut old, "old").await, "ours");
+    assert_matches!(order(pool.clone(), transaction_once("old")).await, Err(Error::Refused(Refusal::InProgress)));
+
+    transaction_once("new").keep_for(Duration::MAX).run(&mut new, async |db| insert(db).await).await.unwrap();
+    assert_eq!(old_host(&mut old, "new").await, "busy");
+    new.commit().await.unwrap();
+    assert_eq!(old_host(&mut old, "new").await, "repeated");
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_batch_of_repeats_does_not_fill_the_lock_table() {
+    let (server, _) = shop().await;
+    server.sql("postgres", "INSERT INTO fencepost_requests SELECT generate_series(1, 20), NULL, '1', 'infinity'");
+    let (mut client, connection) =
+        tokio_postgres::connect(&server.url("postgres"), tokio_postgres::NoTls).await.unwrap();
+    tokio::spawn(connection);
+    let (requests, batch) = (Requests::of("fencepost_requests"), client.transaction().await.unwrap());
+    for key in 1..=20 {
+        assert_matches!(requests.begin(&batch, &key.to_string(), None).await.unwrap(), Begun::Repeated(_));
+    }
+    assert_eq!(count(&server, "pg_locks WHERE locktype = 'advisory'"), 1);
+    assert_matches!(requests.begin(&batch, "new", None).await.unwrap(), Begun::Ours(_));
 }
 
 #[tokio::test]

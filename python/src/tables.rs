@@ -114,7 +114,6 @@ pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
         ("reserve", request_sql::RESERVE),
         ("look_up", request_sql::LOOK_UP),
         ("replace", request_sql::REPLACE),
-        ("begin", request_sql::BEGIN),
         ("keep", request_sql::KEEP),
         ("clean", request_sql::CLEAN),
     ];

@@ -42,8 +42,6 @@ pub const RESERVE: Statement = Statement(include_str!("requests/reserve.sql"));
 pub const LOOK_UP: Statement = Statement(include_str!("requests/look_up.sql"));
 /// Reserves an expired key, or tells what to wait for.
 pub const REPLACE: Statement = Statement(include_str!("requests/replace.sql"));
-/// Returns what the table knows of a key, and reserves a new one.
-pub const BEGIN: Statement = Statement(include_str!("requests/begin.sql"));
 /// Stores the result.
 pub const KEEP: Statement = Statement(include_str!("requests/keep.sql"));
 /// Deletes some expired keys.

@@ -191,6 +191,8 @@ class Sequence:
         end = self.random.choice(ends)
         savepoint = self.by_hand if self.is_cancelling or self.random.random() < 0.5 else self.of_library
         with contextlib.suppress(Thrown), self.undone_by_errors(), savepoint():
+            if self.library.startswith("async session"):
+                self.write()  # it sends the user's SAVEPOINT, whose cancellation in a call would drop the connection
             self.some_steps()
             end()
             if end == self.abort:

@@ -86,7 +86,7 @@ export class OnceCall {
         attempted = this.#attempt(tx, inner, savepoint, enclose);
         return attempted;
       });
-      await savepoint.release();
+      await savepoint.release().catch(refuseOutside);
       return outcome;
     } catch (error) {
       // Unless our work has done it, the caller has aborted the transaction, and a rollback would hide that.
@@ -107,7 +107,10 @@ export class OnceCall {
       if (findServerError(error, "42P01", "3F000")) throw missingTable(this.#options, error);
       return refuseOutside(error);
     });
-    const earlier = firstRow(reserved).length > 0 ? undefined : await this.#findOrReplace(target);
+    const earlier =
+      firstRow(reserved).length > 0
+        ? undefined
+        : await this.#findOrReplace(savepoint.confine(target)).catch(refuseOutside);
     if (earlier) return earlier;
 
     let result = await this.#runWork(tx, target, savepoint, enclose).catch(throwWithoutHttpStatus);

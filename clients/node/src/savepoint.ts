@@ -8,7 +8,7 @@
 //
 // **A call that rolls back also releases,** or a later call with that name could find the wrong savepoint.
 
-import type { LockTarget } from "./adapter.js";
+import { type LockTarget, outsideTransaction } from "./adapter.js";
 import { messageOf } from "./errors.js";
 import { findServerError } from "./server-errors.js";
 import { Stopwatch } from "./stopwatch.js";
@@ -70,11 +70,20 @@ export class Savepoint implements Disposable {
     }
   }
 
+  /**
+   * Returns a view of `target` that sends only in the savepoint's transaction. The caller's ROLLBACK may be just ahead in
+   * the driver's queue, and a reservation behind it would commit by itself, so a script first asks for a savepoint.
+   */
+  confine(target: LockTarget): LockTarget {
+    const check = target.takesScripts ? `${PROBE}; RELEASE ${PROBE}; ` : "";
+    return { ...target, send: (text) => this.#send(target, `${check}${text}`) };
+  }
+
   /** Releases the savepoint, unless that is done. It returns the rows of `first` as `set` does, or nothing if they were lost. */
   async release(first?: string): Promise<readonly unknown[] | undefined> {
     if (this.#state === "released") return undefined;
     try {
-      const rows = await this.#target.send(`${first ? `${first}; ` : ""}RELEASE SAVEPOINT ${this.#name}`);
+      const rows = await this.#send(this.#target, `${first ? `${first}; ` : ""}RELEASE SAVEPOINT ${this.#name}`);
       this.#state = "released";
       return rows;
     } catch (error) {
@@ -105,6 +114,10 @@ export class Savepoint implements Disposable {
       () => "released",
       () => "failed",
     );
+  }
+
+  #send({ send }: LockTarget, text: string): Promise<readonly unknown[]> {
+    return this.hasEnded ? Promise.reject(outsideTransaction()) : send(text);
   }
 
   async #rollBackTo(savepoint: string): Promise<void> {

@@ -41,7 +41,7 @@ describe("transactionOnce in Node on a busy server", { timeout: 900_000 }, () =>
 
     const queries: string[] = (await pool.query("SELECT query FROM pg_stat_statements")).rows.map((row) => row.query);
     const names = new Set(queries.flatMap((query) => query.match(/SAVEPOINT fencepost_\w+/) ?? []));
-    assert(names.size <= TASKS && queries.length < 100, queries.join("\n"));
+    assert(names.size <= TASKS + 1 && queries.length < 100, queries.join("\n"));
   });
 
   it("node: calls from two copies of the package never have the same savepoint at once", async (test) => {

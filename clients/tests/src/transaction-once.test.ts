@@ -68,6 +68,36 @@ describe("transactionOnce in Node", { concurrency: 3, timeout: 900_000 }, () => 
     }
   });
 
+  it("node: a rollback between two requests of a call leaves the key and the next transaction alone", async (test) => {
+    const { pool } = await openShop(test);
+    await createOnceTable(pool);
+    await pool.query("INSERT INTO fencepost_requests VALUES ('expired', NULL, '0', '2000-01-01')");
+    await inTransaction(pool, (tx) => transactionOnce(tx, "done", () => "first"));
+    const client = await pool.connect();
+    for (const [key, requests] of Object.entries({ new: 2, done: 3, expired: 4 })) {
+      for (let rollbackAfter = 1; rollbackAfter < requests; rollbackAfter++) {
+        let sent = 0;
+        let next: Promise<unknown> = Promise.resolve();
+        const query = (text: string) => {
+          const reply = client.query(text);
+          if (++sent === rollbackAfter) next = client.query("ROLLBACK").then(() => client.query("BEGIN"));
+          return reply;
+        };
+        await client.query("BEGIN");
+        const watched: typeof client = Object.assign(Object.create(client), { query });
+        await assert.rejects(
+          transactionOnce(watched, key, () => "late"),
+          { code: "invalid" },
+        );
+        await next;
+        const retry = await transactionOnce(client, key, () => "retry");
+        assert.equal(retry, key === "done" ? "first" : "retry");
+        await client.query("ROLLBACK");
+      }
+    }
+    client.release();
+  });
+
   it("node: transactionOnce has its own table, deletes old keys, and gives only its own refusals a status", async (test) => {
     const { pool, url } = await openShop(test);
     const table = "My-Shop.Keys";

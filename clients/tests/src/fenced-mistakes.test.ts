@@ -106,6 +106,7 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
       [/string or a bigint/, () => locks.fenced(pool, { ...ORDER, key: { id: 2 ** 53 } }, noWork)],
       [/Orders does not exist.*database spells/, () => locks.fenced(pool, { ...ORDER, table: "Orders" }, noWork)],
       [/"orderId".*database spells/, () => locks.fenced(pool, { ...ORDER, key: { orderId: 1 } }, noWork)],
+      [/add \.execute/, () => locks.fenced(kysely, ORDER, (tx) => tx.updateTable("orders").set({ total: 1 }))],
       [/true or false/, () => locks.fenced(pool, { ...ORDER, missingOk: "false" as never }, noWork)],
       [/withLock/, () => untyped(locks.lock, "a", {}, noWork)],
       [/withSeveral/, () => untyped(locks.several, ["a"], {}, noWork)],
@@ -116,9 +117,6 @@ describe("mistakes with fenced", { timeout: 180_000 }, () => {
       [/takes \{ waitMs, namespace, signal \}/, () => untyped(transactionLock, pool, "a", 5000)],
     ];
     for (const [message, call] of mistakes) await assert.rejects(call, { code: "invalid", message });
-    // An older Kysely refuses this by itself.
-    const unsent = locks.fenced(kysely, ORDER, (tx) => tx.updateTable("orders").set({ total: 1 }));
-    await assert.rejects(unsent, /add \.execute|need to call `execute`/);
 
     const nested = () => locks.fenced(pool, ORDER, { waitMs: 300 }, noWork);
     const warned = once(process, "warning");

@@ -65,17 +65,14 @@ export const ONCE_KEEP =
   "'fencepost has no result', '-infinity') ON CONFLICT (key) DO UPDATE SET result = " +
   "coalesce(CAST($2 AS pg_catalog.bytea), excluded.result), kept_until = " +
   "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
-  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') WHERE stored.result" +
-  " OPERATOR(pg_catalog.=) pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea)," +
-  " pg_catalog.byteacat( pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) RETURNING CASE WHEN kept_until" +
-  " OPERATOR(pg_catalog.>) '-infinity' THEN pg_catalog.random() OPERATOR(pg_catalog.<) " +
+  "pg_catalog.interval_mul('1 s', CAST($3 AS double precision))), 'infinity') WHERE stored.result " +
+  "OPERATOR(pg_catalog.=) pg_catalog.byteacat('fencepost has no result', " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())) RETURNING CASE WHEN kept_until " +
+  "OPERATOR(pg_catalog.>) '-infinity' THEN pg_catalog.random() OPERATOR(pg_catalog.<) " +
   "CAST('0.03125' AS double precision) END AS should_clean";
 export const ONCE_LOOK_UP =
-  "SELECT CASE WHEN stored.result OPERATOR(pg_catalog.=) pg_catalog.byteacat(CAST('fencepost has no" +
-  " result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
-  "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) THEN 'nested' WHEN " +
+  "SELECT CASE WHEN stored.result OPERATOR(pg_catalog.=) pg_catalog.byteacat('fencepost has no " +
+  "result', pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())) THEN 'nested' WHEN " +
   "given.fingerprint IS NOT NULL AND (stored.fingerprint OPERATOR(pg_catalog.=) given.fingerprint) " +
   "IS NOT TRUE THEN 'other_payload' WHEN pg_catalog.substr(stored.result, 1, 23) " +
   "OPERATOR(pg_catalog.=) 'fencepost has no result' THEN 'not_kept' ELSE 'repeated' END AS answer, " +
@@ -85,9 +82,8 @@ export const ONCE_LOOK_UP =
   "(SELECT 1)) WHERE stored.key OPERATOR(pg_catalog.>=) given.key AND stored.key " +
   "OPERATOR(pg_catalog.<=) given.key AND (stored.kept_until OPERATOR(pg_catalog.>) " +
   "pg_catalog.clock_timestamp() OR stored.result OPERATOR(pg_catalog.=) " +
-  "pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
-  "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())))) ORDER BY stored.key LIMIT 1";
+  "pg_catalog.byteacat('fencepost has no result', " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))) ORDER BY stored.key LIMIT 1";
 export const ONCE_MISSING_INDEX =
   "SELECT 'the table {table} has no index on kept_until, so each removal of expired keys reads all " +
   "of it; run this outside a ' OPERATOR(pg_catalog.||) 'transaction: CREATE INDEX CONCURRENTLY ON " +
@@ -100,11 +96,10 @@ export const ONCE_REPLACE =
   "pg_catalog.regclass) AS bigint)) AS lock FROM (SELECT CAST($1 AS pg_catalog.text) AS key, " +
   "CAST($2 AS pg_catalog.bytea) AS fingerprint, " +
   "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
-  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
+  "pg_catalog.interval_mul('1 s', CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
   "given ), reserved AS ( INSERT INTO {table} AS stored (key, fingerprint, result, kept_until) " +
-  "SELECT key, fingerprint, pg_catalog.byteacat(CAST('fencepost has no result' AS " +
-  "pg_catalog.bytea), pg_catalog.byteacat( pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))), kept_until FROM wanted WHERE " +
+  "SELECT key, fingerprint, pg_catalog.byteacat('fencepost has no result', " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())), kept_until FROM wanted WHERE " +
   "pg_catalog.pg_try_advisory_xact_lock(lock) ON CONFLICT (key) DO UPDATE SET fingerprint = " +
   "excluded.fingerprint, result = excluded.result, kept_until = excluded.kept_until WHERE " +
   "stored.kept_until OPERATOR(pg_catalog.<=) pg_catalog.clock_timestamp() RETURNING true ) SELECT " +
@@ -113,12 +108,11 @@ export const ONCE_REPLACE =
   "CAST(lock AS pg_catalog.text) END AS wait_for FROM wanted";
 export const ONCE_RESERVE =
   "INSERT INTO {table} (key, fingerprint, result, kept_until) SELECT key, fingerprint, " +
-  "pg_catalog.byteacat(CAST('fencepost has no result' AS pg_catalog.bytea), pg_catalog.byteacat( " +
-  "pg_catalog.int4send(pg_catalog.pg_backend_pid()), " +
-  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp()))), kept_until FROM (SELECT " +
+  "pg_catalog.byteacat('fencepost has no result', " +
+  "pg_catalog.timestamptz_send(pg_catalog.transaction_timestamp())), kept_until FROM (SELECT " +
   "CAST($1 AS pg_catalog.text) AS key, CAST($2 AS pg_catalog.bytea) AS fingerprint, " +
   "coalesce(pg_catalog.timestamptz_pl_interval(pg_catalog.clock_timestamp(), " +
-  "pg_catalog.make_interval(secs => CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
+  "pg_catalog.interval_mul('1 s', CAST($3 AS double precision))), 'infinity') AS kept_until) AS " +
   "given WHERE CASE WHEN pg_catalog.current_setting('fencepost.has_repeats', true) " +
   "OPERATOR(pg_catalog.=) 'on' THEN false ELSE " +
   "pg_catalog.pg_try_advisory_xact_lock(pg_catalog.hashtextextended(key, CAST(CAST('{table}' AS " +

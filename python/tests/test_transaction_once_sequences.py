@@ -34,7 +34,7 @@ KEYS = "sequence_keys"
 TABLES = f"""
     CREATE TABLE written (entry int);
     CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RAISE division_by_zero; END';
-    CREATE TRIGGER refuse BEFORE UPDATE ON {KEYS} FOR EACH ROW WHEN (NEW.key = 'unstorable') EXECUTE FUNCTION refuse()
+    CREATE TRIGGER refuse BEFORE UPDATE ON {KEYS} FOR EACH ROW WHEN (NEW.key ~ 'unstorable') EXECUTE FUNCTION refuse()
 """
 
 
@@ -72,7 +72,9 @@ class Sequence:
     caller: Caller
 
     def __init__(self, seed: int, library: str) -> None:
-        self.random = random.Random(f"{seed} {library}")
+        self.name = f"{seed} {library}"
+        """A part of each key, since the session of a dropped connection can hold its keys for a little longer."""
+        self.random = random.Random(self.name)
         self.library = library
         self.numbers = itertools.count()
         self.acknowledged: list[str] = []
@@ -133,8 +135,8 @@ class Sequence:
         with pytest.raises(DATABASE_ERRORS, match="is aborted"):
             self.execute("SELECT 1")
 
-    def call(self, end: Callable[[], object], key: str = "", once: Callable[..., Any] | None = None) -> None:
-        key = key or f"key {next(self.numbers)}"
+    def call(self, end: Callable[[], object], kind: str = "key", once: Callable[..., Any] | None = None) -> None:
+        key = f"{kind} {next(self.numbers)} of {self.name}"
 
         def work() -> str:
             self.working.append(key)
@@ -155,15 +157,14 @@ class Sequence:
 
     def fail(self) -> None:
         ways: list[tuple[Callable[[], object], str, Any, str | None]] = [
-            (throw, "", Thrown, None),
-            (functools.partial(self.execute, "SELECT 1 / 0"), "", DATABASE_ERRORS, "division by zero"),
-            (self.abort, "", fencepost.Invalid, "caught a database error"),
+            (throw, "key", Thrown, None),
+            (functools.partial(self.execute, "SELECT 1 / 0"), "key", DATABASE_ERRORS, "division by zero"),
+            (self.abort, "key", fencepost.Invalid, "caught a database error"),
+            (int, "unstorable", DATABASE_ERRORS, "division_by_zero"),
         ]
-        if "unstorable" not in self.working:
-            ways.append((int, "unstorable", DATABASE_ERRORS, "division_by_zero"))
-        end, key, error, words = self.random.choice(ways)
+        end, kind, error, words = self.random.choice(ways)
         with pytest.raises(error, match=words):
-            self.call(end, key)
+            self.call(end, kind)
 
     def refused(self) -> None:
         once = functools.partial(self.caller.once, work=pytest.fail, table=KEYS)

@@ -66,6 +66,8 @@ pub use guard::OnceGuard;
 pub(crate) use json::encode_readable;
 #[doc(hidden)]
 pub use json::payload_bytes;
+#[cfg(feature = "sqlx-postgres")]
+pub(crate) use outcome::RETURN_PLAIN_DATA;
 pub use outcome::{Kept, NotKept, Ran, Refusal};
 pub use period::{Due, OncePer, Turn};
 pub use tick::Tick;

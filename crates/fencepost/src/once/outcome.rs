@@ -85,26 +85,29 @@ pub enum NotKept {
 impl<T, E: From<Error>> Ran<T, E> {
     /// Returns the result of the work, whether this call or an earlier one did it.
     ///
-    /// If the result could not be stored for later calls, this logs a warning and still returns it.
+    /// It also returns a result that could not be stored for later calls, about which the call has logged a warning.
     ///
     /// # Errors
     /// Returns the work's own error, or the [`Refusal`] converted by [`Refusal::into_error`].
     pub fn into_result(self) -> Result<T, E> {
         match self {
-            Ran::Now(value) | Ran::Repeated(Kept { value, .. }) => Ok(value),
-            Ran::NotKept { value, why } => {
-                why.warn();
-                Ok(value)
-            }
+            Ran::Now(value) | Ran::Repeated(Kept { value, .. }) | Ran::NotKept { value, .. } => Ok(value),
             Ran::Refused(refusal) => Err(refusal.into_error().into()),
             Ran::Failed(error) => Err(error),
         }
     }
 }
 
+/// What to do about a result that cannot be stored.
+pub(crate) const RETURN_PLAIN_DATA: &str = "return a small value that serde can read back, such as `Ok(order.id)`, and \
+                                            give each field that it may skip `#[serde(default)]`";
+
 impl NotKept {
     pub(super) fn warn(&self) {
-        tracing::warn!("the work is done, but {self}");
+        match self {
+            NotKept::Unfit(_) => tracing::warn!("the work is done, but {self}; {RETURN_PLAIN_DATA}"),
+            _ => tracing::warn!("the work is done, but {self}"),
+        }
     }
 }
 

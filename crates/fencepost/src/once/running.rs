@@ -125,7 +125,10 @@ impl<P: Purpose> Once<P> {
             Ok(Ok(value)) => Ok(match guard.keep_json(json::encode_readable(&value)).await {
                 Ok(()) => Ran::Now(value),
                 Err(NotKept::AnotherWas) => Ran::Repeated(self.kept_by_another().await?),
-                Err(why) => Ran::NotKept { value, why },
+                Err(why) => {
+                    why.warn();
+                    Ran::NotKept { value, why }
+                }
             }),
             Ok(Err(error)) => {
                 guard.leave().await;
@@ -158,8 +161,7 @@ fn warn_of_drop(lock: &LockName, advice: &str) {
 /// Logs a bad outcome whose caller is gone.
 fn warn_of_unseen<T, E>(lock: &LockName, outcome: &Result<Ran<T, E>, Error>) {
     match outcome {
-        Ok(Ran::Now(_) | Ran::Repeated(_) | Ran::Refused(_)) => {}
-        Ok(Ran::NotKept { why, .. }) => why.warn(),
+        Ok(Ran::Now(_) | Ran::Repeated(_) | Ran::Refused(_) | Ran::NotKept { .. }) => {}
         Ok(Ran::Failed(_)) => {
             tracing::warn!(lock = %lock.masked(), "the work of `once` has failed after its caller left; a retry does it again");
         }

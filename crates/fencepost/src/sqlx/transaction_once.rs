@@ -21,7 +21,7 @@ use super::{
 use crate::{
     LockName, Ttl, Wait,
     cell::MAX_CELL_BYTES,
-    once::{DEFAULT_RETENTION, as_work_of_transaction, encode_readable, payload_bytes},
+    once::{DEFAULT_RETENTION, RETURN_PLAIN_DATA, as_work_of_transaction, encode_readable, payload_bytes},
 };
 
 static RESERVE: LazyLock<String> = LazyLock::new(|| request_sql::RESERVE.text());
@@ -115,6 +115,8 @@ impl TransactionOnce {
 
     /// Like [`fingerprint`](Self::fingerprint), for a payload that is a value, such as a parsed request. Values with the
     /// same JSON are the same payload in every language, whatever the order of their keys.
+    ///
+    /// A `HashSet` has a random order, so the same set would be another payload at each retry. Use a `BTreeSet`.
     ///
     /// # Errors
     /// Fails with [`Error::Invalid`] if the value cannot be written as JSON.
@@ -279,7 +281,8 @@ impl Call {
             Err(error) => error.to_string(),
         };
         let key = self.key.masked();
-        tracing::warn!(%key, "the work is done, but its result cannot be stored, so a repeated request gets none: {why}");
+        let problem = "the work is done, but its result cannot be stored, so a repeated request gets none";
+        tracing::warn!(%key, "{problem}: {why}; {RETURN_PLAIN_DATA}");
         None
     }
 

@@ -28,6 +28,7 @@ mod moving;
 mod observed;
 mod once;
 mod once_cases;
+mod ordinary_programs;
 mod outages;
 mod outcomes;
 mod recipes;

@@ -21,7 +21,8 @@ impl<P: Purpose> Once<P> {
     /// Like [`fingerprint`](Self::fingerprint), for a payload that is a value, such as a parsed request.
     ///
     /// Values with the same JSON are the same payload, whatever the order of their keys, and also in Python, Node, Java
-    /// and over HTTP. A string counts as its bytes, and `null` as no payload.
+    /// and over HTTP. A string counts as its bytes, and `null` as no payload. A `HashSet` has a random order, so it
+    /// would be another payload at each retry; use a `BTreeSet`.
     ///
     /// # Errors
     /// Fails with [`ErrorKind::InvalidInput`] if the value cannot be written as JSON.

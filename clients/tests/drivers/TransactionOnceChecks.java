@@ -92,10 +92,24 @@ final class TransactionOnceChecks {
 
             call(first, "a", NOW, insert(3));
             first.commit();
-            call(retry, "a", NOW, null);
-            assertEquals("0", Shop.send("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'"));
         }
         assertEquals("3", entries());
+    }
+
+    /** The trigger writes between two of the call's requests, as another thread could. */
+    @Test
+    void writeDuringRepeat() throws Exception {
+        keys.createOnceTable(pool);
+        try (Connection db = Shop.begin(Shop.URL)) {
+            call(db, "a", NOW, insert(1));
+            db.commit();
+            Shop.send("CREATE FUNCTION write() RETURNS trigger LANGUAGE plpgsql "
+                    + "AS 'BEGIN INSERT INTO ledger VALUES (2); RETURN NULL; END'; "
+                    + "CREATE TRIGGER write BEFORE INSERT ON fencepost_requests EXECUTE FUNCTION write()");
+            call(db, "a", NOW, null);
+            db.commit();
+        }
+        assertEquals("1 2", entries());
     }
 
     /** With autosave, the driver revives the transaction after the rollback to the missing savepoint has failed. */

@@ -32,6 +32,7 @@ const WITH_JDBC = {
   "HeldLeaseChecks.lossDuringCommit": "a loss interrupts the holder only after the commit of fenced",
   "OnceSequenceChecks.sequences": "after any sequence of transactionOnce, exactly the acknowledged work commits",
   "TransactionOnceChecks.failureAfterWait": "transactionOnce frees its key if the work fails after a wait",
+  "TransactionOnceChecks.writeDuringRepeat": "a repeat of transactionOnce undoes no write of another thread",
   "TransactionOnceChecks.workThatCannotBeUndone": "failed work that transactionOnce cannot undo never commits",
   "TransactionOnceChecks.keptForGood": "transactionOnce can keep a key for good, and once refuses to",
   "TransactionOnceChecks.failedPruning": "removing old keys fails transactionOnce only if the transaction is lost",

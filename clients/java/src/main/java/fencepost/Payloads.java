@@ -27,7 +27,7 @@ import java.util.Optional;
 final class Payloads {
     /** No UTF-8 begins with this byte, so the number 1 and the string "1" are different payloads. */
     private static final byte NOT_TEXT = (byte) 0xff;
-    /** The limit of all languages for a payload of {@code transactionOnce} that is neither a string nor bytes. */
+    /** The limit, as in Node, for a payload of {@code transactionOnce} that is neither a string nor bytes. */
     private static final int MAX_JSON_BYTES = 16 << 20;
     private static final String WRITTEN_AS_NULL = "Gson writes null for an anonymous or local class";
 

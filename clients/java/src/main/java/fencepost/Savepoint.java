@@ -41,12 +41,21 @@ final class Savepoint {
 
     /** Runs the statement, and keeps what was done since the savepoint. */
     Map<String, String> releaseAfter(String statement, List<?> values) throws SQLException {
-        return endAfter(statement, values, "RELEASE " + name);
+        if (Jdbc.askDriver(direct, "getAutosave").equals("ALWAYS")) {
+            // One request would also end the driver's savepoint, whose cleanup would then abort the transaction unseen.
+            Map<String, String> reply = Jdbc.query(connection, statement, values);
+            release();
+            return reply;
+        }
+        Map<String, String> reply = Jdbc.query(connection, statement + "; RELEASE " + name, values);
+        isSet = false;
+        return reply;
     }
 
-    /** Runs the statement, and gives up the locks that were taken since the savepoint. */
-    Map<String, String> undoAfter(String statement, List<?> values) throws SQLException {
-        return endAfter(statement, values, "ROLLBACK TO " + name + "; RELEASE " + name);
+    /** Keeps what was done since the savepoint. */
+    void release() throws SQLException {
+        send("RELEASE " + name);
+        isSet = false;
     }
 
     /** Runs a statement whose failure must not fail the transaction. It throws only if that has happened anyway. */
@@ -64,8 +73,15 @@ final class Savepoint {
         }
     }
 
-    /** Ends the savepoint if it is set, after a failure before the work. */
+    /** Ends the savepoint after a failure before the work. It rolls back only if the transaction needs that to go on. */
     void cancel(Throwable cause) {
+        try {
+            if (isSet && hasRecovered()) {
+                release();
+            }
+        } catch (SQLException failure) {
+            cause.addSuppressed(failure);
+        }
         if (isSet) {
             undo(cause, SpringSavepoint.OUTSIDE_SPRING);
         }
@@ -83,19 +99,6 @@ final class Savepoint {
             forbidCommit();
             return false;
         }
-    }
-
-    private Map<String, String> endAfter(String statement, List<?> values, String ending) throws SQLException {
-        Map<String, String> reply;
-        if (Jdbc.askDriver(direct, "getAutosave").equals("ALWAYS")) {
-            // One request would also end the driver's savepoint, whose cleanup would then abort the transaction unseen.
-            reply = Jdbc.query(connection, statement, values);
-            send(ending);
-        } else {
-            reply = Jdbc.query(connection, statement + "; " + ending, values);
-        }
-        isSet = false;
-        return reply;
     }
 
     /** With autosave, the driver may already have rolled a failed request back, including the savepoint that it set. */

@@ -122,28 +122,21 @@ final class TransactionOnce {
     private Map<String, String> reserve(Connection connection, Savepoint savepoint)
             throws SQLException, InterruptedException {
         List<Object> reservation = Arrays.asList(key, fingerprint, keepSeconds);
-        List<Object> request = reservation.subList(0, 2);
-        String lookUp = withTable(Sql.ONCE_LOOK_UP, table);
         if (!savepoint.setBefore(withTable(Sql.ONCE_RESERVE, table), reservation).isEmpty()) {
             return OURS;
         }
-        // Most such keys are done, so ending the savepoint now saves them a request.
-        Map<String, String> found = savepoint.undoAfter(lookUp, request);
-        if (!found.isEmpty()) {
-            return found;
-        }
-
-        String replace = withTable(Sql.ONCE_REPLACE, table);
-        Map<String, String> reply = savepoint.setBefore(replace, reservation);
-        while (!isTrue(reply.get("is_ours"))) {
-            // The wait takes the key's lock, and we keep that, or two waiters could pass it back and forth for ever.
-            if (!awaitKey(connection, reply.get("wait_for")) || !Jdbc.query(connection, lookUp, request).isEmpty()) {
-                found = savepoint.undoAfter(lookUp, request);
-                return found.isEmpty() ? BUSY : found;
+        String lookUp = withTable(Sql.ONCE_LOOK_UP, table);
+        Map<String, String> found;
+        while ((found = Jdbc.query(connection, lookUp, reservation.subList(0, 2))).isEmpty()) {
+            Map<String, String> reply = Jdbc.query(connection, withTable(Sql.ONCE_REPLACE, table), reservation);
+            if (isTrue(reply.get("is_ours"))) {
+                return OURS;
+            } else if (!awaitKey(connection, reply.get("wait_for"))) {
+                break;
             }
-            reply = Jdbc.query(connection, replace, reservation);
         }
-        return OURS;
+        savepoint.release(); // a rollback could undo a statement of another thread
+        return found.isEmpty() ? BUSY : found;
     }
 
     /** {@code lock} is null if the transaction's snapshot would hide the other's result. */

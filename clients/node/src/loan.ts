@@ -20,12 +20,14 @@ const CLEAN_UPS = new WeakMap<Admit, (() => void)[]>();
  */
 export class Loan {
   readonly #committer: string;
+  readonly #check: () => void;
   #isOpen = false;
   #refusal: FencepostError | undefined;
 
-  /** The messages tell the user to leave the commit to `committer`. */
-  constructor(committer = "fenced") {
+  /** The messages tell the user to leave the commit to `committer`. `check` can refuse a statement for other reasons. */
+  constructor(committer = "fenced", check = () => {}) {
     this.#committer = committer;
+    this.#check = check;
   }
 
   async run<T>(work: () => T | PromiseLike<T>): Promise<T> {
@@ -47,6 +49,7 @@ export class Loan {
   readonly admit: Admit = (text) => {
     if (!this.#isOpen) throw workHasEnded();
     if (this.#refusal) throw this.#refusal;
+    this.#check();
     const keyword = ENDS_TRANSACTION.exec(String(text).replace(LEADING_COMMENTS, ""))?.[1];
     if (!keyword) return;
 

@@ -1,7 +1,7 @@
 // One call of `transactionOnce`. It takes the steps that crates/patterns/src/request_sql.rs specifies.
 
 import { isUtf8 } from "node:buffer";
-import { type Admit, firstRow, type LockTarget, outsideTransaction } from "./adapter.js";
+import { firstRow, type LockTarget, outsideTransaction } from "./adapter.js";
 import { BusyError, type FencepostError, failure, messageOf, warn } from "./errors.js";
 import { fingerprintOf } from "./fingerprint.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
@@ -11,7 +11,7 @@ import { Loan } from "./loan.js";
 import { missingTable, quotedTable } from "./once-table.js";
 import { toSpan } from "./options.js";
 import { NOT_KEPT } from "./result.js";
-import { Savepoint, sendPatiently } from "./savepoint.js";
+import { isTimeout, Savepoint, sendPatiently } from "./savepoint.js";
 import type { Enclose } from "./savepoint-turns.js";
 import { findServerError } from "./server-errors.js";
 import { ONCE_CLEAN, ONCE_KEEP, ONCE_LOOK_UP, ONCE_REPLACE, ONCE_RESERVE } from "./sql.js";
@@ -159,7 +159,7 @@ export class OnceCall {
   /** `Promise.all` rejects while its other steps go on, and what they send after our rollback would be committed. */
   async #runWork(tx: unknown, { lend }: LockTarget, savepoint: Savepoint, enclose: Enclose): Promise<unknown> {
     this.#hasWorkBegun = true;
-    const loan = new LoanOfTransaction(() => this.#refuseAfterEnd(savepoint));
+    const loan = new Loan("the caller of transactionOnce", () => this.#refuseAfterEnd(savepoint));
     const use = (lent: unknown) =>
       loan.run(() => enclose(async () => refuseFunction(await finished(await this.#work(lent)))));
     return await (lend ? lend(loan.admit, use) : use(tx));
@@ -175,19 +175,30 @@ export class OnceCall {
       const advice = "let the error pass, or put a savepoint around the statement";
       throw failure("aborted", `the work caught a database error, so all its writes were undone; ${advice}`, error);
     });
-    // If the driver has given up on the reply, the table tells whether the result is there.
-    const [answer] = firstRow(rows ?? (await sendPatiently(target, this.#statement(LOOK_UP))));
-    if (answer === undefined || answer === null) throw this.#endedError();
-    return isTrue(answer);
+    if (!rows) {
+      // The driver has given up on the reply, so the table has to tell whether the result is there.
+      if (firstRow(await sendPatiently(target, this.#statement(LOOK_UP))).length === 0) throw this.#endedError();
+      return false;
+    }
+    const [shouldClean] = firstRow(rows);
+    if (shouldClean === undefined || shouldClean === null) throw this.#endedError();
+    return isTrue(shouldClean);
   }
 
   /** The work is done, so a failure here counts only if the transaction can no longer commit. */
   async #clean(transaction: unknown, target: LockTarget): Promise<void> {
+    // A statement that the driver has given up on would hold up the caller's next one until that times out too.
+    const awaitConnection = () => sendPatiently(target, "SELECT 1");
+    using savepoint = new Savepoint(target);
     try {
-      await nested(transaction, target, (_, { send }) => send(this.#statement(CLEAN)));
+      await savepoint.set();
+      await nested(transaction, target, (_, { send }) => send(this.#statement(CLEAN))).catch((error) =>
+        isTimeout(error) ? awaitConnection() : Promise.reject(error),
+      );
+      await savepoint.release();
     } catch (error) {
-      // This also waits for the statement's end, or else it would hold up the caller's next one until that times out too.
-      await sendPatiently(target, "SELECT 1").catch(() => Promise.reject(error));
+      if (!findServerError(error, "25P02")) await savepoint.rollBack();
+      await awaitConnection().catch(() => Promise.reject(error));
     }
   }
 
@@ -203,20 +214,6 @@ export class OnceCall {
 
   #statement(parts: string[], bytes?: Buffer): string {
     return parts.map((part, index) => (index % 2 ? (this.#literals[part] ?? literalOf(bytes)) : part)).join("");
-  }
-}
-
-/** A loan that also calls `check` before each statement. */
-class LoanOfTransaction extends Loan {
-  declare readonly admit: Admit;
-
-  constructor(check: () => void) {
-    super("the caller of transactionOnce");
-    const { admit } = this as Loan;
-    this.admit = (text) => {
-      admit(text);
-      check();
-    };
   }
 }
 

@@ -13,8 +13,8 @@ const MAX_JSON_BYTES = 259 * 1024;
 const MAX_SIZE = 3 * MAX_JSON_BYTES;
 
 /**
- * Returns what `once` sends to the service, which takes only JSON. Hosts of 0.2.0 send a `Buffer` as a list of numbers,
- * and must match ours, so bytes have a shorter form only where that list would not fit a request.
+ * Returns what `once` sends to the service, which takes only JSON. Stored digests have a `Buffer` as a list of numbers,
+ * and a retry must match them, so bytes have a shorter form only where that list would not fit a request.
  */
 export function payloadJson(payload: unknown): unknown {
   if (payload === undefined) return undefined;

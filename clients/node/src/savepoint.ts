@@ -139,7 +139,7 @@ export async function sendPatiently({ send }: LockTarget, text: string): Promise
 }
 
 /** Whether pg has stopped waiting for a request, which the server may or may not carry out. */
-function isTimeout(error: unknown): boolean {
+export function isTimeout(error: unknown): boolean {
   return messageOf(error).includes("Query read timeout");
 }
 

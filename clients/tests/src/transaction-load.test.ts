@@ -8,6 +8,8 @@ import { createOnceTable, transactionOnce } from "fencepost";
 import { connect, inTransaction, type LibraryName, poolOf } from "./libraries.js";
 import { Servers } from "./servers.js";
 
+/** One call in 32 prunes. */
+const ENOUGH_TO_PRUNE = 200;
 const TASKS = 8;
 /** The three ways in which a call sends its statements: in scripts, one by one, and in a savepoint of the library. */
 const KINDS: LibraryName[] = ["pg", "Kysely", "postgres.js"];
@@ -140,6 +142,17 @@ describe("transactionOnce in Node with slow statements", { concurrency: 6, timeo
           action,
         );
       }
+
+      // This error comes before the statement's own handler is in place, as a timeout can.
+      await pool.query(`CREATE ROLE shop; GRANT ALL ON fencepost_requests, ledger TO shop;
+        REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC; TRUNCATE ledger`);
+      await transaction(async (tx) => {
+        await send(tx, "SET LOCAL ROLE shop");
+        for (let call = 0; call < ENOUGH_TO_PRUNE; call++) await transactionOnce(tx as never, `shop/${call}`, () => call);
+        await send(tx, "INSERT INTO ledger VALUES (2)");
+      });
+      assert.deepEqual(await entries(), [2]);
+
       if (name !== "pg") return;
       const ends: string[] = [];
       await assert.rejects(

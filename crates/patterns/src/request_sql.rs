@@ -9,15 +9,15 @@
 //!    and goes back to step 2, or refuses once its wait timeout has expired.
 //! 4. The client does the work, and [`KEEP`] stores the result.
 //!
-//! Now and then, `KEEP` asks for [`CLEAN`], which catches the server's errors itself. If a driver stops waiting for it, the
-//! call still succeeds. Any other failure there means that the transaction cannot commit, so the caller must hear of it.
+//! Now and then, `KEEP` asks for [`CLEAN`]. That catches nearly all errors itself, but a timeout can strike outside its
+//! handler, so it gets a savepoint of its own. Its failure fails the call only if the transaction is lost with it.
 //!
 //! # Design
 //!
 //! **The key's row is inserted before the work.** A read-only transaction then shows before anything has happened, and work
 //! that commits by itself commits its key too. Rejected: one insert after the work, which saves a row version.
 //!
-//! **A new key is never read.** Most keys are new, and a read would take a predicate lock at `SERIALIZABLE`, through which
+//! **The insert comes before the read.** Most keys are new, and a read would take a predicate lock at `SERIALIZABLE`, through which
 //! neighbouring keys fail each other. Rejected: one statement for steps 1 to 3, which saves a repeat one request, but takes
 //! the server longer to plan than the rest of the transaction takes to run.
 //!

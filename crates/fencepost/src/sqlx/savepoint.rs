@@ -1,4 +1,4 @@
-//! A savepoint that is rolled back if it is dropped, and that never rolls back anything else.
+//! A savepoint that is rolled back if it is dropped, without undoing what came before it.
 //!
 //! # Design
 //!
@@ -12,7 +12,7 @@
 //! waiting for the reply, so that the call cannot be dropped between keeping its work and reporting it.
 //!
 //! The work could still remove both, by rolling back to one of the caller's savepoints. A setting between the two tells us
-//! whether a rollback has ended there, and if it hasn't, we fail the transaction.
+//! whether a rollback has ended there, and if it hasn't, we fail the transaction. A destructor cannot send that check.
 //!
 //! Rejected: a nested `sqlx::Transaction`. It has both faults, and in sqlx 0.9.1, a `begin` that is dropped before its
 //! reply rolls back twice, which ends the caller's own transaction. So we call the manager that `Transaction` calls.

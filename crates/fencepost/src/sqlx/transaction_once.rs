@@ -163,6 +163,9 @@ impl TransactionOnce {
     /// # Cancel safety
     /// If you drop the future, the work is rolled back before the connection's next statement, and your transaction can go
     /// on. A call that was waiting keeps the connection busy for little more than the server's `deadlock_timeout`.
+    ///
+    /// The work must not roll back to a savepoint from before the call. That fails the transaction when the work ends, but
+    /// a call that is dropped before then cannot notice it, and may roll back further.
     pub async fn run<T: Serialize + DeserializeOwned, E: From<Error>>(
         self,
         db: &mut PgConnection,
@@ -263,7 +266,17 @@ impl Call {
             return Err(Error::Invalid(message.to_owned()));
         };
         if should_clean {
-            db.execute(in_table(&request_sql::CLEAN.text(), &self.table)).await?;
+            self.clean(db).await?;
+        }
+        Ok(())
+    }
+
+    /// Fails only if the transaction is lost.
+    async fn clean(&self, db: &mut PgConnection) -> Result<(), Error> {
+        let script = format!("SAVEPOINT fencepost_clean; {}; RELEASE fencepost_clean", request_sql::CLEAN.text());
+        if let Err(error) = db.execute(in_table(&script, &self.table)).await {
+            db.execute("ROLLBACK TO fencepost_clean; RELEASE fencepost_clean").await?;
+            tracing::warn!(%error, "expired keys stay in {} for now", self.table);
         }
         Ok(())
     }

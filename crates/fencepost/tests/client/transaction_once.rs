@@ -195,7 +195,7 @@ async fn a_batch_of_repeats_does_not_fill_the_lock_table() {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn it_shares_its_keys_with_requests_and_with_the_statements_of_0_2_0() {
+async fn it_shares_its_keys_with_requests_and_with_plain_sql() {
     let (server, pool) = shop().await;
     let (mut client, connection) =
         tokio_postgres::connect(&server.url("postgres"), tokio_postgres::NoTls).await.unwrap();

@@ -65,7 +65,13 @@ async fn an_error_while_removing_old_keys_fails_no_call() {
         add_keys(&pool, condition).await;
         assert_eq!(server.value("postgres", "SELECT last_value - 10 FROM attempts"), round.to_string());
     }
-    assert_eq!(count(&server, "fencepost_requests"), 1 + 3 * ENOUGH_CALLS);
+
+    // This error comes before the statement's own handler is in place, as a timeout can.
+    let role =
+        "CREATE ROLE shop LOGIN; GRANT ALL ON fencepost_requests TO shop; REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC";
+    server.sql("postgres", role);
+    add_keys(&PgPool::connect(&server.url("postgres").replace("//postgres", "//shop")).await.unwrap(), "shop").await;
+    assert_eq!(count(&server, "fencepost_requests"), 1 + 4 * ENOUGH_CALLS);
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 
 import java.util.ArrayList;
 import java.util.List;
+import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -15,6 +16,40 @@ final class Callbacks {
             @Override
             public void beforeCommit(boolean isReadOnly) {
                 unchecked(step);
+            }
+        });
+    }
+
+    /** Adds a callback that notes each event. Like those that an IDE writes, it implements every method. */
+    static void record(String name, List<String> events) {
+        TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronization() {
+            @Override
+            public void suspend() {}
+
+            @Override
+            public void resume() {}
+
+            @Override
+            public void flush() {}
+
+            @Override
+            public void beforeCommit(boolean isReadOnly) {
+                events.add(name + " beforeCommit");
+            }
+
+            @Override
+            public void beforeCompletion() {
+                events.add(name + " beforeCompletion");
+            }
+
+            @Override
+            public void afterCommit() {
+                events.add(name + " afterCommit");
+            }
+
+            @Override
+            public void afterCompletion(int status) {
+                events.add(name + (status == STATUS_COMMITTED ? " committed" : " rolled back"));
             }
         });
     }

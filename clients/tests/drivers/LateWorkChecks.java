@@ -4,14 +4,24 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import fencepost.Fencepost;
+import fencepost.FencepostException;
 import fencepost.Job;
-import fencepost.Lease;
 import fencepost.LeaseLostException;
 import fencepost.Options;
 import java.time.Duration;
+import java.time.ZoneOffset;
+import java.util.Arrays;
 import java.util.List;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.Future;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.locks.LockSupport;
+import java.util.function.BiConsumer;
 import org.junit.jupiter.api.Test;
 
 /** What becomes of work that outlasts its lease or its caller's thread, on a store in memory. */
@@ -56,14 +66,79 @@ final class LateWorkChecks {
             locks.testing().advance(STALL);
             return "half";
         }));
-        assertThrows(InterruptedException.class, () -> locks.once("d", String.class, NOW, this::returnInterrupted));
-        for (String key : List.of("a", "b", "c", "d")) {
-            assertEquals("again", retry(key));
+        assertThrows(LeaseLostException.class, () -> locks.withLock("outer", NOW, outer -> {
+            return locks.once("d", String.class, NOW, lease -> {
+                locks.testing().endLease("outer");
+                return "half";
+            });
+        }));
+
+        CompletableFuture<Void> hasBegun = new CompletableFuture<>();
+        CompletableFuture<Void> hasEnded = new CompletableFuture<>();
+        try (Job job = locks.lead("leader", "", NOW, term -> {
+            try {
+                locks.once("e", String.class, NOW, lease -> workUntilInterrupt(hasBegun));
+            } finally {
+                hasEnded.complete(null);
+            }
+        })) {
+            hasBegun.get();
+        }
+        hasEnded.get();
+        for (String key : List.of("a", "b", "c", "d", "e")) {
+            assertEquals("again", retry(key), key);
+        }
+    }
+
+    /** The test expects a warning for the keys "cancelled", "shut-down" and "late". */
+    @Test
+    void callersInterrupts() throws Exception {
+        assertEquals("receipt true", interruptCall("cancelled", NOW, (pool, call) -> call.cancel(true)));
+        assertEquals("receipt true", interruptCall("shut-down", NOW, (pool, call) -> pool.shutdownNow()));
+        assertEquals("receipt", locks.once("late", String.class, NOW, lease -> {
+            locks.testing().advance(STALL);
+            Thread.currentThread().interrupt();
+            return "receipt";
+        }));
+        assertTrue(Thread.interrupted(), "the caller keeps its interrupt");
+        for (String key : List.of("cancelled", "shut-down", "late")) {
+            assertEquals(410, assertThrows(FencepostException.class, () -> retry(key)).httpStatus().orElse(0));
         }
 
-        locks.once("e", String.class, NOW.succeedAfterStop(), this::returnInterrupted);
-        assertTrue(Thread.interrupted(), "the caller keeps its interrupt");
-        assertEquals("returned", retry("e"));
+        assertEquals("receipt true", interruptCall("kept", NOW.succeedAfterStop(), (pool, call) -> call.cancel(true)));
+        assertEquals("receipt", retry("kept"));
+    }
+
+    /** The test expects no warning. */
+    @Test
+    void interruptedRuns() {
+        List<Integer> attempts = new CopyOnWriteArrayList<>();
+        Options options = Options.waitForever().attempts(2).timeZone(ZoneOffset.UTC);
+        try (Job job = locks.schedule("a", "@daily", options, run -> {
+            attempts.add(run.attempt());
+            Thread.currentThread().interrupt();
+        })) {
+            locks.testing().advance(Duration.ofDays(1));
+            locks.testing().advance(Duration.ofDays(1));
+        }
+        assertEquals(List.of(1, 1), attempts);
+    }
+
+    /** The interrupt comes from a timer of the task, after that has failed. */
+    @Test
+    void interruptedPause() throws Exception {
+        BlockingQueue<Thread> terms = new LinkedBlockingQueue<>();
+        try (Job job = locks.lead("a", "", Options.waitForever(), term -> {
+            terms.add(Thread.currentThread());
+            throw new IllegalStateException("the task has failed");
+        })) {
+            Thread thread = terms.take();
+            Threads.eventually(() -> Arrays.toString(thread.getStackTrace()).contains("Rounds.pause"));
+            terms.clear();
+            thread.interrupt();
+            Threads.eventually(() -> !terms.isEmpty() || !thread.isAlive());
+            assertTrue(thread.isAlive(), "the job has ended");
+        }
     }
 
     @Test
@@ -101,9 +176,33 @@ final class LateWorkChecks {
         }
     }
 
-    private String returnInterrupted(Lease lease) {
-        Thread.currentThread().interrupt();
-        return "returned";
+    /** Returns what the call has returned on the pool's thread, and its interrupt flag. */
+    private String interruptCall(String key, Options options, BiConsumer<ExecutorService, Future<?>> interrupt)
+            throws Exception {
+        ExecutorService pool = Executors.newSingleThreadExecutor();
+        CompletableFuture<Void> hasBegun = new CompletableFuture<>();
+        CompletableFuture<String> outcome = new CompletableFuture<>();
+        Future<?> call = pool.submit(() -> {
+            try {
+                String result = locks.once(key, String.class, options, lease -> workUntilInterrupt(hasBegun));
+                outcome.complete(result + " " + Thread.currentThread().isInterrupted());
+            } catch (InterruptedException | RuntimeException error) {
+                outcome.complete(error.toString());
+            }
+        });
+        hasBegun.get();
+        interrupt.accept(pool, call);
+        pool.shutdown();
+        return outcome.get();
+    }
+
+    /** Like a read from a socket, it neither ends with an exception nor clears the flag. */
+    private static String workUntilInterrupt(CompletableFuture<Void> hasBegun) {
+        hasBegun.complete(null);
+        while (!Thread.currentThread().isInterrupted()) {
+            LockSupport.park();
+        }
+        return "receipt";
     }
 
     private String retry(String key) throws InterruptedException {

@@ -9,6 +9,7 @@ import fencepost.Options;
 import fencepost.SpringTransactions;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.CyclicBarrier;
@@ -46,6 +47,7 @@ class OrmChecks {
     private static final int POOL_SIZE = 10;
 
     final Fencepost locks = Processes.openClient();
+    final List<Class<?>> entityClasses = new ArrayList<>(List.of(Order.class, Parcel.class, Jpa.Account.class));
     HikariDataSource pool = Shop.pool(Shop.URL, POOL_SIZE);
     PlatformTransactionManager manager;
     EntityManager entities;
@@ -264,8 +266,7 @@ class OrmChecks {
         bean.setJpaVendorAdapter(provider);
         bean.setPackagesToScan("none"); // or Spring would ask for a persistence.xml
         bean.setPersistenceUnitPostProcessors(unit -> {
-            List.of(Order.class, Parcel.class, Jpa.Account.class)
-                    .forEach(type -> unit.addManagedClassName(type.getName()));
+            entityClasses.forEach(type -> unit.addManagedClassName(type.getName()));
         });
         bean.setJpaPropertyMap(properties);
         bean.afterPropertiesSet();

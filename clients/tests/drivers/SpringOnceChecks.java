@@ -1,3 +1,5 @@
+import static org.junit.jupiter.api.Assertions.assertAll;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -9,15 +11,18 @@ import fencepost.Options;
 import fencepost.SpringTransactions;
 import java.util.ArrayList;
 import java.util.List;
-import java.util.concurrent.Callable;
 import java.util.Map;
+import java.util.concurrent.Callable;
+import java.util.function.Consumer;
 import javax.sql.DataSource;
 import org.junit.jupiter.api.Test;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.jdbc.core.JdbcTemplate;
 import org.springframework.jdbc.datasource.DataSourceTransactionManager;
 import org.springframework.orm.jpa.vendor.EclipseLinkJpaVendorAdapter;
 import org.springframework.orm.jpa.vendor.HibernateJpaVendorAdapter;
 import org.springframework.transaction.TransactionTimedOutException;
+import org.springframework.transaction.event.TransactionalEventListenerFactory;
 import org.springframework.transaction.support.TransactionSynchronizationAdapter;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 
@@ -54,6 +59,27 @@ final class SpringOnceChecks extends OrmChecks {
         assertEquals(List.of("caller committed", "done committed", "caller 0", "failed 1", "done 0"), events);
     }
 
+    /** A callback that implements {@code suspend} looks like one that keeps a resource of the transaction. */
+    @Test
+    void callbacksOfFailedWork() {
+        List<String> events = Customers.HEARD;
+        var context = new AnnotationConfigApplicationContext(
+                TransactionalEventListenerFactory.class, OrdinaryPrograms.Listeners.class);
+        var other = Shop.pool(Shop.URL, 1);
+        inTransaction(() -> {
+            fail("a", () -> fail("b", () -> {
+                Callbacks.record("failed", events);
+                context.publishEvent(new OrdinaryPrograms.Ordered());
+            }));
+            fail("a", () -> new JdbcTemplate(other).execute("SELECT 1")); // Spring keeps this connection
+            write(1);
+        });
+        assertEquals(List.of("after the rollback", "failed beforeCompletion", "failed rolled back"),
+                events.stream().sorted().toList());
+        assertEquals("1", TransactionOnceChecks.entries());
+        assertEquals(0, other.getHikariPoolMXBean().getActiveConnections());
+    }
+
     @Test
     void wrongTransactions() {
         Threads.Step call = () -> call("a", () -> write(1));
@@ -82,15 +108,19 @@ final class SpringOnceChecks extends OrmChecks {
 
     @Test
     void hibernate() throws Exception {
+        entityClasses.addAll(Customers.CLASSES);
         useHibernate();
         undoEntities();
+        undoRelations();
     }
 
     /** Its second-level cache is on. */
     @Test
     void eclipseLink() throws Exception {
+        entityClasses.addAll(Customers.CLASSES);
         useJpa(new EclipseLinkJpaVendorAdapter(), Map.of("eclipselink.weaving", "false"));
         undoEntities();
+        undoRelations();
     }
 
     /** These settings drop tables, but only those of entities. */
@@ -188,6 +218,38 @@ final class SpringOnceChecks extends OrmChecks {
         }));
         assertEquals(expected, balances() + TransactionOnceChecks.entries());
         assertEquals("a", Shop.send("SELECT string_agg(key, ' ') FROM fencepost_requests"));
+    }
+
+    /** The caller goes on with the same relations, so a child that is left in one would be written with its own. */
+    private void undoRelations() {
+        Map<String, Consumer<Customers.Customer>> changes = Map.of(
+                "a list", customer -> customer.buy("ink"),
+                "a set", customer -> customer.cards.add(Customers.card("visa")),
+                "a map", customer -> customer.gifts.put("visa", Customers.card("visa")),
+                "a reference", customer -> customer.favourite = Customers.card("visa"),
+                "an embedded reference", customer -> customer.wallet.spare = Customers.card("visa"));
+        Customers.createTables();
+        for (boolean isLoaded : List.of(true, false)) {
+            assertAll(changes.keySet().stream().map(relation -> () -> {
+                assertDoesNotThrow(() -> buyAfterFailure(changes.get(relation), isLoaded), relation);
+                assertEquals("declined pen paper", Customers.rows(), relation);
+            }));
+        }
+    }
+
+    private void buyAfterFailure(Consumer<Customers.Customer> change, boolean isLoaded) {
+        Customers.reset();
+        entities.getEntityManagerFactory().getCache().evictAll();
+        inTransaction(() -> {
+            Customers.Customer customer = entities.find(Customers.Customer.class, 1L);
+            if (isLoaded) {
+                assertEquals(1, customer.purchases.size() + customer.cards.size() + customer.gifts.size());
+            }
+            fail("c", () -> change.accept(customer));
+            customer.status = "declined";
+            entities.flush();
+            customer.buy("paper");
+        });
     }
 
     private void call(String key, Threads.Step work) throws Exception {

@@ -10,14 +10,18 @@ import fencepost.OnceKeys;
 import fencepost.Options;
 import fencepost.ResultType;
 import fencepost.TransactionWork;
+import java.lang.reflect.Proxy;
 import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
 import java.util.LinkedHashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Flow;
 import java.util.concurrent.Future;
 import org.junit.jupiter.api.Test;
 
@@ -128,6 +132,71 @@ final class TransactionOnceChecks {
             Threads.failureOf(Threads.onAnotherThread(db::commit));
         }
         assertEquals("", entries());
+    }
+
+    /** The test expects a warning for each key, which names this method. */
+    @Test
+    void resultsThatCannotBeStored() throws Exception {
+        keys.createOnceTable(pool);
+        List<Object> cycle = new ArrayList<>();
+        cycle.add(Map.of("parent", cycle));
+        Map<String, Object> results = Map.of("cycle", cycle, "long", "x".repeat(300_000));
+        try (Connection db = Shop.begin(Shop.URL)) {
+            for (String key : results.keySet()) {
+                Object own = results.get(key);
+                assertTrue(own == locks.once(key, Object.class, NOW, lease -> own), "a copy");
+                assertTrue(own == keys.transactionOnce(db, key, Object.class, NOW, same -> {
+                    insert(1).run(same);
+                    return own;
+                }), "a copy");
+                db.commit();
+                assertEquals(410, statusOf(() -> locks.once(key, Object.class, NOW, null)));
+                assertEquals(410, statusOf(() -> call(db, key, NOW, null)));
+            }
+        }
+        assertEquals("1 1", entries());
+    }
+
+    /** A processor is a subscriber too, like a subject of RxJava, but what it passes on has yet to run. */
+    @Test
+    void publishers() throws Exception {
+        keys.createOnceTable(pool);
+        Shop.createOrders("orders/{id}");
+        Object lazy = Proxy.newProxyInstance(null, new Class<?>[] {Flow.Processor.class}, (self, method, all) -> null);
+        try (Connection db = Shop.begin(Shop.URL)) {
+            List<Threads.Step> calls = List.of(
+                    () -> locks.withLock("a", NOW, lease -> lazy),
+                    () -> locks.once("a", Object.class, NOW, lease -> lazy),
+                    () -> keys.transactionOnce(db, "a", Object.class, NOW, own -> lazy),
+                    () -> locks.fenced(pool, List.of(Shop.order(1)), NOW, own -> lazy));
+            for (Threads.Step call : calls) {
+                assertTrue(assertThrows(InvalidRequestException.class, call::run).getMessage().contains("subscribes"));
+            }
+            assertEquals("ran", locks.once("a", String.class, NOW, lease -> "ran"));
+            assertEquals("ran", call(db, "a", NOW, own -> "ran"));
+        }
+    }
+
+    /** On a virtual thread, the interrupt would close the socket at the first statement after the work. */
+    @Test
+    void interruptedWork() throws Exception {
+        keys.createOnceTable(pool);
+        Shop.createOrders("orders/{id}");
+        TransactionWork<String, Exception> work = own -> {
+            insert(1).run(own);
+            Thread.currentThread().interrupt();
+            return "done";
+        };
+        Threads.onAnotherThread(() -> {
+            try (Connection db = Shop.begin(Shop.URL)) {
+                assertEquals("done true", call(db, "a", NOW, work) + " " + Thread.interrupted());
+                db.commit();
+                assertEquals("done", call(db, "a", NOW, null));
+            }
+            String result = locks.fenced(pool, List.of(Shop.order(101).missingOk()), NOW, work::run);
+            assertEquals("done true", result + " " + Thread.interrupted());
+        }).get();
+        assertEquals("1 1", entries());
     }
 
     @Test

@@ -34,6 +34,8 @@ const WITH_JDBC = {
   "TransactionOnceChecks.failureAfterWait": "transactionOnce frees its key if the work fails after a wait",
   "TransactionOnceChecks.writeDuringRepeat": "a repeat of transactionOnce undoes no write of another thread",
   "TransactionOnceChecks.workThatCannotBeUndone": "failed work that transactionOnce cannot undo never commits",
+  "TransactionOnceChecks.publishers": "no call takes a publisher that has not run for finished work",
+  "TransactionOnceChecks.interruptedWork": "transactionOnce and fenced keep work that returns despite an interrupt",
   "TransactionOnceChecks.keptForGood": "transactionOnce can keep a key for good, and once refuses to",
   "TransactionOnceChecks.failedPruning": "removing old keys fails transactionOnce only if the transaction is lost",
   "TransactionOnceChecks.crowd": "transactionOnce places each order once for a crowd that also rolls back",
@@ -61,6 +63,7 @@ const WITH_SPRING = {
   "SpringOnceSequenceChecks.sequences": "after any sequence of transactionOnce, exactly the acknowledged work commits",
   "SpringOnceChecks.schemaTools": "the schema tools of Hibernate and EclipseLink keep the keys of transactionOnce",
   "SpringOnceChecks.callbacks": "failed work of transactionOnce publishes no event, and lets its caller commit",
+  "SpringOnceChecks.callbacksOfFailedWork": "the listeners of failed work of transactionOnce hear only of a rollback",
   "SpringOnceChecks.wrongTransactions": "transactionOnce refuses a transaction that nobody will commit",
   "SpringOnceChecks.hibernate": "failed work of transactionOnce leaves none of Hibernate's writes",
   "SpringOnceChecks.eclipseLink": "failed work of transactionOnce leaves none of EclipseLink's writes",
@@ -89,6 +92,18 @@ describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
     assert.deepEqual(stderr.match(/(?<=CREATE INDEX CONCURRENTLY ON )\S+/g), ['"fencepost_requests"']);
   });
 
+  it("java: a result that cannot be stored gets a warning with its call and the line to write (TransactionOnceChecks.resultsThatCannotBeStored)", async (test) => {
+    const { stderr } = await runCheck(test, "TransactionOnceChecks.resultsThatCannotBeStored", { libraries: JDBC });
+    const warning = /^WARNING: .*cannot be stored.* at \w+\.resultsThatCannotBeStored\(.*"return new Receipt/gm;
+    assert.equal(stderr.match(warning)?.length, 4, stderr);
+  });
+
+  for (const check of ["OrdinaryPrograms.withHibernateAndJackson", "OrdinaryPrograms.withEclipseLinkAndGson"]) {
+    it(`java: ordinary programs do under each call what they do without it (${check})`, async (test) => {
+      await runCheck(test, check, { libraries: [...SPRING, "jackson/*"] });
+    });
+  }
+
   // The other cases use the oldest version that the manual names.
   const { NEW_PGJDBC } = process.env;
   const withNewDriver = { skip: !NEW_PGJDBC && "needs scripts/testing/test-clients --all" };
@@ -104,15 +119,15 @@ describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
   }
 
   const skip = !process.env.NEW_JAVA && "needs scripts/testing/test-clients --all";
-  it("java: a loss during the commit of fenced does not hide its outcome from a virtual thread (HeldLeaseChecks.lossDuringCommit)", {
-    skip,
-  }, async (test) => {
-    await runCheck(test, "HeldLeaseChecks.lossDuringCommit", {
-      java: process.env.NEW_JAVA,
-      flags: ["-Dvirtual=true"],
-      libraries: JDBC,
+  const onVirtualThreads = {
+    "HeldLeaseChecks.lossDuringCommit": "a loss during the commit of fenced does not hide its outcome",
+    "TransactionOnceChecks.interruptedWork": "an interrupt does not undo work that has returned",
+  };
+  for (const [check, promise] of Object.entries(onVirtualThreads)) {
+    it(`java: on a virtual thread, ${promise} (${check})`, { skip }, async (test) => {
+      await runCheck(test, check, { java: process.env.NEW_JAVA, flags: ["-Dvirtual=true"], libraries: JDBC });
     });
-  });
+  }
 });
 
 async function runCheck(test: TestContext, check: string, jvm: Jvm) {

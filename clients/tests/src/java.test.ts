@@ -238,6 +238,7 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     "ResultChecks.payloadsOfOlderHosts": "a payload of once that matched on 0.2.0 still does, in both directions",
     "LateWorkChecks.stalls": "once keeps the result of work that has stalled, unless another came first",
     "LateWorkChecks.earlyReturns": "once runs work again that has returned after a stop",
+    "LateWorkChecks.interruptedPause": "an interrupt from its own work does not end a job",
     "LateWorkChecks.tenants": "no stage and no callback runs with the tenant of another caller",
   };
   for (const [check, promise] of Object.entries(onceChecks)) {
@@ -245,6 +246,17 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
       await (await setUp(test)).java(check);
     });
   }
+
+  it("java: once never repeats work that has returned after its caller's interrupt (LateWorkChecks.callersInterrupts)", async (test) => {
+    const { stderr } = await (await setUp(test)).java("LateWorkChecks.callersInterrupts");
+    const keys = stderr.match(/\S+(?= has returned after its caller interrupted it.*not-kept.*succeedAfterStop)/g);
+    assert.deepEqual(keys, ["cancelled", "shut-down", "late"]);
+  });
+
+  it("java: a run that leaves its thread interrupted has succeeded, and fails no later one (LateWorkChecks.interruptedRuns)", async (test) => {
+    const { stderr } = await (await setUp(test)).java("LateWorkChecks.interruptedRuns");
+    assert.equal(stderr, "");
+  });
 
   it("java: once converts its results with the program's Jackson (JacksonChecks.results)", async (test) => {
     await (await setUp(test)).java("JacksonChecks.results", {}, ["jackson/*"]);

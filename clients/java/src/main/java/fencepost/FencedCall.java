@@ -87,6 +87,7 @@ final class FencedCall {
 
     private <T, E extends Exception> T commit(Turn turn, FencedWork<T, E> work)
             throws E, SQLException, InterruptedException {
+        PendingInterrupt interrupt = new PendingInterrupt();
         // The turn ends first, so that a listener after the transaction can use the lease.
         try (Transaction transaction = beginWhenFree(turn); turn) {
             Connection connection = transaction.connection();
@@ -98,6 +99,7 @@ final class FencedCall {
             }
             T result = TransactionCheck.<T, E>runInOwnTransaction(() -> guarded.run(work));
 
+            interrupt.setAside();
             transaction.commit(() -> {
                 guarded.check();
                 checkRows(connection);
@@ -108,6 +110,7 @@ final class FencedCall {
             });
             return result;
         } finally {
+            interrupt.restore();
             held.interrupt().resume();
         }
     }
@@ -159,10 +162,14 @@ final class FencedCall {
         return spring == null ? JdbcTransaction.begin(pool) : spring.begin();
     }
 
-    private void checkRows(Connection connection) throws SQLException, InterruptedException {
+    private void checkRows(Connection connection) throws SQLException {
         try {
             if (!steps.check(connection)) {
-                held.confirm(); // while the store still has the leases, no newer holder has existed
+                // While the store still has the leases, no newer holder has existed.
+                Uninterruptibly.call(() -> {
+                    held.confirm();
+                    return null;
+                });
             }
         } catch (LeaseLostException loss) {
             throw errors.stale("stale", loss.getMessage(), loss);

@@ -230,8 +230,12 @@ public final class Fencepost implements AutoCloseable {
     /**
      * Runs {@code work} for the first caller with this key, and gives all later callers its result, which makes a
      * request safe to retry. The first caller gets the very object, and the others a copy from its JSON. If the work
-     * throws, returns after an interrupt, or dies with its process, the next caller runs it again, so each of its steps
-     * must be safe to repeat. For writes to PostgreSQL, {@link OnceKeys#transactionOnce} rules that out.
+     * throws, returns after Fencepost has told it to stop, or dies with its process, the next caller runs it again, so
+     * each step must be safe to repeat. For writes to PostgreSQL, {@link OnceKeys#transactionOnce} rules that out.
+     *
+     * <p>Work that returns after an interrupt of your own, as from {@code future.cancel(true)}, never runs again. You
+     * get its result and keep the interrupt. It may be half done, though, so this call logs a warning, and later ones
+     * fail with the code {@code not-kept}, unless you set {@link Options#succeedAfterStop}.
      *
      * <p>A lease that runs out, as after a pause, doesn't interrupt the work. If another caller has stored a result
      * meanwhile, this call returns that one.

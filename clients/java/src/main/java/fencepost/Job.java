@@ -106,7 +106,7 @@ public final class Job implements AutoCloseable {
         }
         awaitRun();
         isStopped = true;
-        thread.interrupt();
+        Stops.interrupt(thread);
         try {
             thread.join(CLOSE_TIMEOUT_MS);
         } catch (InterruptedException interrupted) {
@@ -145,7 +145,7 @@ public final class Job implements AutoCloseable {
         endRounds();
         if (!isOnThisThread() && !isStopped) {
             isStopped = true;
-            Background.execute(thread::interrupt);
+            Background.execute(() -> Stops.interrupt(thread));
         }
     }
 
@@ -156,8 +156,6 @@ public final class Job implements AutoCloseable {
     private void repeatUntilClosed(Rounds<?> rounds) {
         try {
             repeat(rounds);
-        } catch (InterruptedException closed) {
-            isClosed = true;
         } finally {
             rounds.end();
             activities.jobs.remove(this);
@@ -170,7 +168,7 @@ public final class Job implements AutoCloseable {
         }
     }
 
-    private <L extends Lease> void repeat(Rounds<L> rounds) throws InterruptedException {
+    private <L extends Lease> void repeat(Rounds<L> rounds) {
         Throwable outage = null;
         while (!isClosed) {
             L lease = null;
@@ -198,10 +196,16 @@ public final class Job implements AutoCloseable {
                 if (!isUsual) {
                     Log.warn(name + (isClosed ? " has failed" : " has failed, and goes on"), error);
                 }
-                // The work may have left an interrupt that is not the job's end.
-                Thread.interrupted();
-                rounds.pause(isClosed ? 0 : PAUSE_MS);
+                pause(rounds);
             }
+        }
+    }
+
+    private void pause(Rounds<?> rounds) {
+        try {
+            rounds.pause(isClosed ? 0 : PAUSE_MS);
+        } catch (InterruptedException interrupted) {
+            // Only `isClosed` ends the job, since the interrupt may come from a timer that the work has left behind.
         }
     }
 
@@ -217,6 +221,7 @@ public final class Job implements AutoCloseable {
             return rounds.run(lease, () -> isStopped);
         } finally {
             current = null;
+            Thread.interrupted(); // one that the work has left would fail the next round, and a stop sets `isClosed`
         }
     }
 

@@ -82,8 +82,7 @@ final class JsonCodec {
         try {
             copy = library.read(json, type);
         } catch (Exception | Error error) { // an adapter may succeed for a later caller
-            Log.warn("the result of " + key + " cannot be read back, so later calls may fail with the code not-kept: "
-                    + error);
+            ResultWarning.cannotRead(key, error);
             return json;
         }
         Class<?> flattened = new RoundTrip(this == DEFAULT).compare(result, copy);

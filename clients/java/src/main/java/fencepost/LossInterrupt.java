@@ -61,7 +61,7 @@ final class LossInterrupt {
         isDue = true;
         if (!isSent && !isWithdrawn && !isPostponed) {
             isSent = true;
-            holder.interrupt();
+            Stops.interrupt(holder);
         }
     }
 }

@@ -60,12 +60,20 @@ final class ManagedEntities {
 
         Set<Object> entities = list();
         evictAfterCommit();
-        List<Object> created = entities.stream().filter(each -> !atSavepoint.contains(each) && !hasRow(each)).toList();
+        Set<Object> created =
+                byIdentity(entities.stream().filter(each -> !atSavepoint.contains(each) && !hasRow(each)).toList());
         created.forEach(entity -> call("detach", entity));
         if (!atSavepoint.stream().allMatch(this::contains)) {
             throw cannotRestore("the work has removed or detached an entity that its caller had loaded");
         }
-        entities.stream().filter(this::contains).forEach(entity -> call("refresh", entity));
+
+        List<Object> remaining = entities.stream().filter(this::contains).toList();
+        if (isHibernate() && !created.isEmpty()) {
+            for (Object entity : remaining) {
+                CascadingRelations.remove(entity, created);
+            }
+        }
+        remaining.stream().filter(this::contains).forEach(entity -> call("refresh", entity));
     }
 
     void forbidCommit() {
@@ -109,15 +117,23 @@ final class ManagedEntities {
     private Set<Object> list() {
         try {
             Object provider = call("getDelegate");
-            Collection<?> found = provider.getClass().getName().startsWith("org.hibernate.")
+            Collection<?> found = isHibernate()
                     ? ((Map<?, ?>) get(get(provider, "getPersistenceContext"), "getEntitiesByKey")).values()
                     : ((Map<?, ?>) get(get(provider, "getUnitOfWork"), "getCloneMapping")).keySet();
-            Set<Object> entities = Collections.newSetFromMap(new IdentityHashMap<>());
-            entities.addAll(found);
-            return entities;
+            return byIdentity(found);
         } catch (ReflectiveOperationException otherProvider) {
             return null;
         }
+    }
+
+    private boolean isHibernate() {
+        return call("getDelegate").getClass().getName().startsWith("org.hibernate.");
+    }
+
+    private static Set<Object> byIdentity(Collection<?> found) {
+        Set<Object> entities = Collections.newSetFromMap(new IdentityHashMap<>());
+        entities.addAll(found);
+        return entities;
     }
 
     private Object call(String name, Object... arguments) {

@@ -2,6 +2,7 @@ package fencepost;
 
 import com.google.gson.JsonElement;
 import com.google.gson.JsonObject;
+import fencepost.OnceLease.Ending;
 import fencepost.Transport.Reply;
 import java.lang.reflect.Type;
 import java.util.function.Function;
@@ -9,6 +10,8 @@ import java.util.function.Function;
 /** The steps of {@link Fencepost#once}: ask for the key, and either return its result or do the work and keep that. */
 record Once(
         ClientState state, JsonCodec codec, Function<Options, JsonObject> fields, Function<Reply, Grant> readGrant) {
+
+    private record Returned<T>(T result, boolean isInDoubt) {}
 
     <T, E extends Exception> T run(String key, Type type, Options options, Work<T, E> work)
             throws E, InterruptedException {
@@ -26,13 +29,16 @@ record Once(
             return codec.read(key, begun.reply().body().get("result"), type);
         }
 
-        T result = work(lease, type, options, work);
+        Returned<T> returned = work(lease, type, options, work);
+        T result = returned.result();
         if (Futures.isFuture(result)) { // the key stays busy until its outcome is known
             lease.stopWorkBy(() -> {});
             Futures.whenDone(result, () -> lease.keep(() -> codec.write(key, result, type)), lease::end);
             return result;
         }
-        JsonElement earlier = lease.keep(() -> codec.write(key, result, type));
+        JsonElement earlier = returned.isInDoubt()
+                ? lease.keepInDoubt()
+                : lease.keep(() -> codec.write(key, result, type));
         try {
             return earlier == null ? result : codec.read(key, earlier, type);
         } catch (FencepostException unreadable) {
@@ -41,19 +47,20 @@ record Once(
         }
     }
 
-    /** Returns the result of work that has finished. Otherwise it frees the key, and throws. */
-    private static <T, E extends Exception> T work(OnceLease lease, Type type, Options options, Work<T, E> work)
-            throws E, InterruptedException {
+    /** Returns the result of work that must not run again. Otherwise it frees the key, and throws. */
+    private static <T, E extends Exception> Returned<T> work(OnceLease lease, Type type, Options options,
+            Work<T, E> work) throws E, InterruptedException {
         try {
             T result = work.run(lease);
             LazyWork.refusePublisher(result, "nothing was stored, and the key is free");
             LazyWork.refuseUndeclared(result, type, "nothing was stored, and the key is free");
-            if (!Futures.isFuture(result) && lease.endStops() && !options.succeedsAfterStop()) {
+            Ending ending = Futures.isFuture(result) ? Ending.UNDISTURBED : lease.endStops();
+            if (ending == Ending.STOPPED && !options.succeedsAfterStop()) {
                 Thread.interrupted();
                 throw new InterruptedException("the work of " + lease.name() + " has returned after it was told to "
                         + "stop, so it counts as unfinished, and the next call runs it again");
             }
-            return result;
+            return new Returned<>(result, ending == Ending.INTERRUPTED && !options.succeedsAfterStop());
         } catch (Exception error) {
             // Only the failures of this `once` get an HTTP status, and this one may be the refusal of another.
             FencepostException.clearHttpStatus(error);

@@ -221,8 +221,9 @@ public final class Options {
     }
 
     /**
-     * Counts a scheduled run or the work of {@code once} as finished if it returns after an interrupt. By default such
-     * work counts as failed, because it may be half done. Set this only if your work throws when it stops early.
+     * Counts a scheduled run or the work of {@code once} as finished if it returns after an interrupt. Such work may be
+     * half done, so by default it counts as failed after a stop by Fencepost, and {@code once} keeps no result after
+     * your own interrupt. Set this only if your work throws when it stops early.
      */
     public Options succeedAfterStop() {
         return with(Flag.SUCCEED_AFTER_STOP);

@@ -14,6 +14,7 @@ import java.util.function.Supplier;
  */
 final class ResultWriter {
     private static final String UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
+    private static final String NOT_KEPT = "later calls fail with the code not-kept";
     /** How long a result that is already late waits for a service that is restarting. */
     private static final long LATE_LIMIT_MS = 5000;
 
@@ -48,12 +49,22 @@ final class ResultWriter {
             if (error == loss) {
                 throw loss;
             }
-            String consequence = giveUpResult(error);
+            boolean isMarked = giveUpResult(error);
             if (stored == null) {
-                Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + error);
+                warnOfLostResult(error, isMarked);
             }
             return stored;
         }
+    }
+
+    /** Like {@link #store}, for work that has returned after its caller's interrupt, and so gets no result. */
+    JsonElement storeDoubt() {
+        boolean isMarked = giveUpResult(null);
+        Log.warn("the work of " + endpoint.name() + " has returned after its caller interrupted it, so it may be half "
+                + "done; it counts as done without a result, " + (isMarked ? "so " + NOT_KEPT : "but " + UNCONFIRMED)
+                + "; check its outcome, and if it always throws when it stops early, add .succeedAfterStop() to its "
+                + "Options");
+        return stored;
     }
 
     /** Returns null unless the lease was lost. */
@@ -61,11 +72,21 @@ final class ResultWriter {
         return loss;
     }
 
-    /** Tries to mark the work as done, and returns the part of the warning that says what later calls will find. */
-    private String giveUpResult(Throwable cause) {
+    private void warnOfLostResult(Throwable cause, boolean isMarked) {
+        boolean isFaultOfResult = !(cause instanceof FencepostException refusal) || refusal.code().equals("too-large");
+        if (isMarked && isFaultOfResult) {
+            ResultWarning.cannotStore(endpoint.name(), cause);
+        } else {
+            String consequence = isMarked ? "its result cannot be stored, so " + NOT_KEPT : UNCONFIRMED;
+            Log.warn("the work of " + endpoint.name() + " is done, but " + consequence + ": " + cause);
+        }
+    }
+
+    /** Tries to mark the work as done, and returns whether the service has confirmed it. {@code cause} can be null. */
+    private boolean giveUpResult(Throwable cause) {
         // The service has already tried to record the work without its result, if that could help.
         if (cause instanceof UnavailableException outage && outage.isFromStore()) {
-            return UNCONFIRMED;
+            return false;
         }
         try {
             keep("without_result", new JsonPrimitive(true));
@@ -75,12 +96,9 @@ final class ResultWriter {
                 throw error;
             }
             // With these codes, the service refuses a result but has marked the work as done.
-            boolean isMarked = error.code().equals("too-large") || error.code().equals("not-kept");
-            if (!isMarked) {
-                return UNCONFIRMED;
-            }
+            return error.code().equals("too-large") || error.code().equals("not-kept");
         }
-        return "its result cannot be stored, so later calls fail with the code not-kept";
+        return true;
     }
 
     private void keep(String field, JsonElement value) {

@@ -1,6 +1,7 @@
 package fencepost;
 
 import java.lang.reflect.Field;
+import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
@@ -135,19 +136,14 @@ final class Spring {
     /** Runs {@code callback} at this method of TransactionSynchronization, after those that are registered so far. */
     void synchronize(String event, Consumer<Object[]> callback) {
         Class<?>[] types = {type(SYNCHRONIZATION)};
-        Object synchronization = Proxy.newProxyInstance(loader, types, (self, method, arguments) -> {
-            if (method.getName().equals(event)) {
-                callback.accept(arguments);
-            }
-            return switch (method.getName()) {
-                case "getOrder" -> Integer.MAX_VALUE;
-                case "hashCode" -> System.identityHashCode(self);
-                case "equals" -> self == arguments[0];
-                case "toString" -> event + " of Fencepost";
-                default -> null;
-            };
-        });
+        Object synchronization = Proxy.newProxyInstance(loader, types, new OwnCallback(event, callback));
         call(THREAD, null, "registerSynchronization", synchronization);
+    }
+
+    /** Whether {@link #synchronize} has registered it. */
+    static boolean isOwn(Object synchronization) {
+        return Proxy.isProxyClass(synchronization.getClass())
+                && Proxy.getInvocationHandler(synchronization) instanceof OwnCallback;
     }
 
     Class<?> type(String name) {
@@ -216,5 +212,21 @@ final class Spring {
     static FencepostException unusable(ReflectiveOperationException error) {
         return new FencepostException("unsupported", "cannot use Spring's transactions (" + error + "); pass a "
                 + "transaction manager for one DataSource, such as JpaTransactionManager", error);
+    }
+
+    private record OwnCallback(String event, Consumer<Object[]> callback) implements InvocationHandler {
+        @Override
+        public Object invoke(Object self, Method method, Object[] arguments) {
+            if (method.getName().equals(event)) {
+                callback.accept(arguments);
+            }
+            return switch (method.getName()) {
+                case "getOrder" -> Integer.MAX_VALUE;
+                case "hashCode" -> System.identityHashCode(self);
+                case "equals" -> self == arguments[0];
+                case "toString" -> event + " of Fencepost";
+                default -> null;
+            };
+        }
     }
 }

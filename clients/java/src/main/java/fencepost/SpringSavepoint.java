@@ -3,6 +3,7 @@ package fencepost;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.ArrayList;
+import java.util.Collection;
 import java.util.List;
 
 /**
@@ -21,6 +22,7 @@ final class SpringSavepoint {
     private final Object holder;
     private final List<ManagedEntities> contexts = new ArrayList<>();
     private List<?> callbacks;
+    private Collection<?> resources;
     private boolean wasRollbackOnly;
 
     private SpringSavepoint(Spring spring, Object holder) {
@@ -42,7 +44,8 @@ final class SpringSavepoint {
         }
 
         SpringSavepoint savepoint = new SpringSavepoint(spring, holder);
-        for (Object resource : spring.resources()) {
+        savepoint.resources = spring.resources();
+        for (Object resource : savepoint.resources) {
             if (EntityManagers.isHolder(resource)) {
                 ManagedEntities.of(spring, resource).ifPresent(savepoint.contexts::add);
             }
@@ -88,19 +91,30 @@ final class SpringSavepoint {
         spring.call(Spring.THREAD, null, "clearSynchronization");
         spring.call(Spring.THREAD, null, "initSynchronization");
         for (Object callback : all) {
-            if (callbacks.stream().anyMatch(earlier -> earlier == callback) || keepsResource(callback)) {
+            if (isAmong(callbacks, callback) || Spring.isOwn(callback) || keepsResource(callback)) {
                 spring.call(Spring.THREAD, null, "registerSynchronization", callback);
             } else {
+                spring.synchronize("beforeCompletion",
+                        unused -> spring.call(Spring.SYNCHRONIZATION, callback, "beforeCompletion"));
                 spring.synchronize("afterCompletion",
                         unused -> spring.call(Spring.SYNCHRONIZATION, callback, "afterCompletion", ROLLED_BACK));
             }
         }
     }
 
-    /** Such a callback has to implement {@code suspend}. The rest of the transaction goes on using its resource. */
-    private static boolean keepsResource(Object callback) throws NoSuchMethodException {
-        Class<?> implementer = callback.getClass().getMethod("suspend").getDeclaringClass();
-        return !implementer.getSimpleName().matches("TransactionSynchronization(Adapter)?");
+    /**
+     * The rest of the transaction goes on using the resource of such a callback. It has to implement {@code suspend},
+     * but so may any listener, which is why the program's own count only if the work has bound a new resource.
+     */
+    private boolean keepsResource(Object callback) throws NoSuchMethodException {
+        String implementer = callback.getClass().getMethod("suspend").getDeclaringClass().getName();
+        boolean canSuspend = !implementer.matches(".*\\.TransactionSynchronization(Adapter)?");
+        boolean hasNewResource = !spring.resources().stream().allMatch(each -> isAmong(resources, each));
+        return canSuspend && (implementer.startsWith("org.springframework.") || hasNewResource);
+    }
+
+    private static boolean isAmong(Collection<?> all, Object wanted) {
+        return all.stream().anyMatch(each -> each == wanted);
     }
 
     /** Returns null unless Spring has bound this connection to the thread. */

@@ -163,8 +163,10 @@ final class TransactionOnce {
 
     private <T, E extends Exception> T workAndKeep(Connection connection, Savepoint savepoint, SpringSavepoint spring,
             TransactionWork<T, E> work) throws E, SQLException, InterruptedException {
+        PendingInterrupt interrupt = new PendingInterrupt();
         try {
             T result = TransactionCheck.<T, E>runInOwnTransaction(() -> work.run(connection));
+            interrupt.setAside();
             LazyWork.refuseUndeclared(result, type, "its writes were rolled back");
             spring.flush();
             if (keep(savepoint, encode(result))) {
@@ -173,8 +175,11 @@ final class TransactionOnce {
             return result;
         } catch (Throwable error) {
             FencepostException.clearHttpStatus(error); // it may be the refusal of another key
+            interrupt.setAside();
             savepoint.undo(error, spring);
             throw error;
+        } finally {
+            interrupt.restore();
         }
     }
 
@@ -187,8 +192,7 @@ final class TransactionOnce {
             }
             return json;
         } catch (Exception | StackOverflowError error) {
-            Log.warn("the work of " + key + " is done, but its result cannot be stored, so later calls fail with the "
-                    + "code not-kept: " + error);
+            ResultWarning.cannotStore(key, error);
             return null;
         }
     }

@@ -148,7 +148,8 @@ describe("transactionOnce in Node with slow statements", { concurrency: 6, timeo
         REVOKE ALL ON LANGUAGE plpgsql FROM PUBLIC; TRUNCATE ledger`);
       await transaction(async (tx) => {
         await send(tx, "SET LOCAL ROLE shop");
-        for (let call = 0; call < ENOUGH_TO_PRUNE; call++) await transactionOnce(tx as never, `shop/${call}`, () => call);
+        for (let call = 0; call < ENOUGH_TO_PRUNE; call++)
+          await transactionOnce(tx as never, `shop/${call}`, () => call);
         await send(tx, "INSERT INTO ledger VALUES (2)");
       });
       assert.deepEqual(await entries(), [2]);

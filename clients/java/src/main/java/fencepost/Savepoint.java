@@ -73,7 +73,7 @@ final class Savepoint {
         }
     }
 
-    /** Ends the savepoint after a failure before the work. It rolls back only if the transaction needs that to go on. */
+    /** Ends the savepoint after a failure before the work. It rolls back only if the transaction is aborted. */
     void cancel(Throwable cause) {
         try {
             if (isSet && hasRecovered()) {

@@ -177,8 +177,7 @@ class CanonicalWriter {
 
   #needRoom(jsonBytes: number): void {
     if (this.#jsonBytes + jsonBytes <= MAX_JSON_BYTES) return;
-    const advice =
-      "pass the request's raw body, since a string or bytes have no limit, or replace each file by its hash";
+    const advice = "replace each file or other large part with its hash";
     throw failure("too-large", `the payload takes more than 16 MiB as JSON, so the work has not run; ${advice}`);
   }
 }

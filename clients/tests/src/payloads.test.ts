@@ -8,7 +8,7 @@ import { drizzle } from "drizzle-orm/pglite";
 import { createOnceTable, transactionOnce } from "fencepost";
 
 const MAX_BYTES = 16 * 1024 * 1024;
-const TOO_LARGE = { code: "too-large", httpStatus: 413, message: /16 MiB.*raw body/ };
+const TOO_LARGE = { code: "too-large", httpStatus: 413, message: /16 MiB.*its hash/ };
 
 describe("the payloads of transactionOnce in Node", { timeout: 600_000 }, () => {
   const lite = new PGlite();

@@ -42,6 +42,7 @@ use servers::Servers;
 const PYTHON_PACKAGE: &str = "needs the Python package; python/tests runs its examples";
 const BANK: &str = "quotes examples/bank; python/tests/test_example_bank.py checks that, and runs its tests";
 const RECIPES: &str = "the tests in page_examples/recipes.rs run it";
+const ONCE_TABLE: &str = "crates/fencepost/tests/client/transaction_once/table.rs runs these statements";
 const CLIENTS: &str = "scripts/testing/test-clients compiles the examples for Node and Java";
 const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the examples";
 
@@ -128,6 +129,8 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("{\"within\":", "has shortened owner tokens; the service's tests named `batches` send such a body"),
     ("upstream fencepost", "scripts/testing/test-clients runs nginx with these lines"),
     ("TRUNCATE orders;", "scripts/testing/test-clients resets a table with these statements"),
+    ("ON fencepost_requests", ONCE_TABLE),
+    ("TABLE fencepost_requests SET SCHEMA", ONCE_TABLE),
     ("option httpchk", "three_hosts.rs runs HAProxy with these lines"),
 ];
 

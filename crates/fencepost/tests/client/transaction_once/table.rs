@@ -7,7 +7,7 @@ use fencepost::{
     sqlx::{Error, create_once_table, create_once_table_named, transaction_once},
     stores::postgres::fenced::FencedTable,
 };
-use fencepost_servers::{ClientLog, PostgresServer};
+use fencepost_servers::{ClientLog, PostgresServer, manual};
 use sqlx::{AssertSqlSafe, Executor, PgConnection, PgPool};
 
 use super::{count, insert, order, shop};
@@ -147,4 +147,30 @@ async fn our_new_tables_grant_anon_nothing_and_existing_grants_stay() {
     server.sql("postgres", "GRANT SELECT ON ALL TABLES IN SCHEMA public TO anon");
     create_all().await;
     assert_eq!(tables_of("anon"), 8);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn the_manuals_sql_keeps_the_keys_of_an_existing_table() {
+    let (server, pool) = shop().await;
+    let run = |page, part| server.sql("postgres", &manual::example(page, part));
+    let reference = "reference/transaction-once.md";
+    let id = order(pool.clone(), transaction_once("k")).await.unwrap();
+    let supabase =
+        "CREATE ROLE anon; CREATE ROLE authenticated; GRANT ALL ON fencepost_requests TO anon, authenticated";
+    server.sql("postgres", &format!("{supabase}; DROP INDEX fencepost_requests_kept_until_idx"));
+
+    run("operations/upgrade.md", "CREATE INDEX CONCURRENTLY");
+    run(reference, "CREATE TABLE");
+    assert_eq!(count(&server, "pg_indexes WHERE tablename = 'fencepost_requests'"), 2);
+
+    run(reference, "SET SCHEMA");
+    let mut transaction = pool.begin_with("BEGIN; SET LOCAL ROLE authenticated").await.unwrap();
+    let retry = transaction_once("k").table("private.fencepost_requests");
+    assert_eq!(retry.run(&mut transaction, async |db| insert(db).await).await.unwrap(), id);
+    transaction.commit().await.unwrap();
+
+    server.sql("postgres", "ALTER TABLE private.fencepost_requests SET SCHEMA public");
+    run(reference, "FROM anon, authenticated");
+    assert_eq!(count(&server, "information_schema.table_privileges WHERE grantee IN ('anon', 'authenticated')"), 0);
 }

@@ -105,8 +105,7 @@ final class Payloads {
             forTable.toJson(payload, payload.getClass(), json);
         } catch (CanonicalJson.TooLarge error) {
             throw FencepostException.of("too-large", "the payload has more than 16 MiB of JSON, so the work has not "
-                    + "run; pass the request's body as a string or a byte[], which have no limit, or replace each "
-                    + "large part with its hash").withHttpStatus();
+                    + "run; replace each file or other large part with its hash").withHttpStatus();
         } catch (RuntimeException | StackOverflowError error) {
             throw notJson(error);
         }

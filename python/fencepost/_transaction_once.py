@@ -181,7 +181,8 @@ class TransactionOnce:
         """Return the answer, the stored result, and for a busy key, the advisory lock that we can wait for."""
         execute = self._transaction.execute
         if found := await execute(self._statement("look_up", self._key, self._fingerprint)):
-            return found[0][0], found[0][1], None
+            answer, stored, _ = found[0]
+            return answer.decode() if isinstance(answer, bytes) else answer, stored, None  # bytes in SQL_ASCII
         ((is_ours, lock),) = await execute(self._statement("replace", self._key, self._fingerprint, self._keep))
         return ("ours", None, None) if is_ours else ("busy", None, lock)
 

@@ -348,6 +348,12 @@ def test_a_stored_result_that_is_not_json_counts_as_not_kept(other: Any, stored:
     assert refusal.value.http_status == 410
 
 
+def test_a_repeat_gets_its_result_from_a_connection_without_an_encoding(other: Any) -> None:
+    other.execute("SET client_encoding = SQL_ASCII")  # as in a database with that encoding
+    with other.transaction():
+        assert [sql.transaction_once(other, "k", work) for work in (lambda: 7, pytest.fail)] == [7, 7]
+
+
 @pytest.mark.quick
 def test_a_file_in_a_payload_is_hashed_without_being_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     payload_bytes, lengths = _native.payload_bytes, []

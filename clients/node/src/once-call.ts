@@ -28,7 +28,8 @@ const MAX_RESULT_BYTES = 256 * 1024;
 const PLAIN_KEY = /^[\w/.:-]+$/;
 
 const RESERVE = partsOf(ONCE_RESERVE);
-const LOOK_UP = partsOf(ONCE_LOOK_UP);
+/** Not every driver can read bytes under every `bytea_output`. */
+const LOOK_UP = partsOf(`SELECT answer, pg_catalog.encode(result, 'hex') AS result FROM (${ONCE_LOOK_UP}) AS found`);
 const REPLACE = partsOf(ONCE_REPLACE);
 const KEEP = partsOf(ONCE_KEEP);
 const CLEAN = partsOf(ONCE_CLEAN);
@@ -134,7 +135,7 @@ export class OnceCall {
   async #findOrReplace(target: LockTarget): Promise<Outcome | undefined> {
     const { waitMs = Infinity, signal } = this.#options;
     const key = this.#key;
-    for (;;) {
+    for (let hasWaited = false; ; hasWaited = true) {
       const [answer, stored] = firstRow(await target.send(this.#statement(LOOK_UP, this.#fingerprint)));
       if (answer === "repeated") return repeated(key, stored);
       if (answer !== undefined) return { refusal: refusalFor(answer, key) };
@@ -144,7 +145,7 @@ export class OnceCall {
       if (isTrue(isOurs)) return undefined;
 
       const leftMs = waitMs - this.#began.elapsedMs;
-      const mayWait = typeof waitFor === "string" && leftMs > 0;
+      const mayWait = !hasWaited && typeof waitFor === "string" && leftMs > 0;
       try {
         if (mayWait && (await waitForKeys(target, [waitFor], leftMs, signal)) === undefined) continue;
       } catch (error) {
@@ -245,8 +246,8 @@ function isTrue(value: unknown): boolean {
 }
 
 /** Rust can store any bytes as a result. */
-function repeated(key: string, bytea: unknown): Outcome {
-  const bytes = typeof bytea === "string" ? Buffer.from(bytea.slice(2), "hex") : Buffer.from(bytea as Uint8Array);
+function repeated(key: string, hex: unknown): Outcome {
+  const bytes = Buffer.from(String(hex), "hex");
   try {
     if (!isUtf8(bytes)) throw new TypeError("it is not UTF-8");
     return { result: parseExactly(bytes.toString()) };

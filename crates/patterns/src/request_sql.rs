@@ -6,7 +6,8 @@
 //! 1. [`RESERVE`] claims a new key. If it does, go to step 4.
 //! 2. [`LOOK_UP`] finds a stored result or a reason to refuse, either of which ends the call.
 //! 3. [`REPLACE`] claims an expired key. If another transaction has the key instead, the client waits for its advisory lock
-//!    and goes back to step 2, or refuses once its wait timeout has expired.
+//!    and goes back to step 2, or refuses once its wait timeout has expired. It waits only once, since it then has the lock,
+//!    and a key that it still cannot get is one that row-level security hides from it.
 //! 4. The client does the work, and [`KEEP`] stores the result.
 //!
 //! Now and then, `KEEP` asks for [`CLEAN`]. That catches nearly all errors itself, but a timeout can strike outside its

@@ -223,7 +223,7 @@ impl Call {
         if reserve.fetch_optional(&mut *db).await.map_err(|error| self.explain(error))?.is_some() {
             return Ok(Begun::Ours);
         }
-        loop {
+        for may_wait in [true, false] {
             if let Some(stored) = self.query(&LOOK_UP).bind(self.fingerprint).fetch_optional(&mut *db).await? {
                 return read_stored(&stored).map(Begun::Repeated);
             }
@@ -231,9 +231,12 @@ impl Call {
             if replaced.try_get("is_ours")? {
                 return Ok(Begun::Ours);
             }
-            let left = self.wait.left_after(BootClock.now().since(began));
-            self.wait_for(db, replaced.try_get("wait_for")?, left).await?;
+            if may_wait {
+                let left = self.wait.left_after(BootClock.now().since(began));
+                self.wait_for(db, replaced.try_get("wait_for")?, left).await?;
+            }
         }
+        Err(Error::Refused(Refusal::InProgress))
     }
 
     /// Waits until the transaction that holds the advisory lock `lock` has ended.

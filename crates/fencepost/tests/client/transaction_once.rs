@@ -148,6 +148,7 @@ async fn unrelated_keys_do_not_fail_each_other_at_serializable() {
         open.push(pool.begin_with("BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT 1").await.unwrap());
     }
     // The removal of old keys reads the table, so one transaction takes its lock and keeps the others from it.
+    table::add_expired(&server, "'old'");
     let mut pruner = pool.begin().await.unwrap();
     table::clean(&mut pruner).await;
     for (key, transaction) in open.iter_mut().enumerate() {

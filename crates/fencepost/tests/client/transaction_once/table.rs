@@ -15,7 +15,7 @@ use super::{count, insert, order, shop};
 /// One call in 32 removes old keys, so the chance that none of these does is 5 in a billion.
 const ENOUGH_CALLS: u32 = 600;
 
-fn add_expired(server: &PostgresServer, key: &str) {
+pub(super) fn add_expired(server: &PostgresServer, key: &str) {
     server
         .sql("postgres", &format!("INSERT INTO fencepost_requests SELECT {key}, NULL, '1', now() - interval '1 day'"));
 }
@@ -90,6 +90,17 @@ async fn batches_that_reuse_expired_keys_do_not_deadlock() {
     };
     tokio::join!(finish(first, "of the first"), finish(second, "of the second"));
     assert_eq!(count(&server, "orders"), 2);
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_transaction_that_has_found_no_old_keys_keeps_nobody_from_removing_them() {
+    let (server, pool) = shop().await;
+    let mut idle = pool.begin().await.unwrap();
+    clean(&mut idle).await;
+    add_expired(&server, "'old'");
+    clean(&mut pool.acquire().await.unwrap()).await;
+    assert_eq!(count(&server, "fencepost_requests"), 0);
 }
 
 #[tokio::test]

@@ -51,16 +51,17 @@ final class Sql {
             + "CAST('{table}' AS pg_catalog.regclass); WHEN insufficient_privilege THEN IF "
             + "pg_catalog.to_regclass('{table}') IS NULL THEN RAISE; END IF; END $$";
     static final String ONCE_CLEAN =
-            "DO $$ DECLARE deadline timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) "
-            + "interval '50 ms'; fencepost_expired CURSOR FOR SELECT FROM {table} WHERE kept_until "
-            + "OPERATOR(pg_catalog.<) pg_catalog.transaction_timestamp() ORDER BY kept_until LIMIT 1000 FOR "
-            + "UPDATE SKIP LOCKED; BEGIN IF pg_catalog.pg_try_advisory_xact_lock( "
+            "DO $$ DECLARE deadline pg_catalog.timestamptz := pg_catalog.clock_timestamp() "
+            + "OPERATOR(pg_catalog.+) interval '50 ms'; fencepost_expired CURSOR FOR SELECT FROM {table} WHERE "
+            + "kept_until OPERATOR(pg_catalog.<) pg_catalog.transaction_timestamp() ORDER BY kept_until LIMIT "
+            + "3200 FOR UPDATE SKIP LOCKED; BEGIN IF pg_catalog.pg_try_advisory_xact_lock( "
             + "pg_catalog.hashtextextended('pruning', pg_catalog.int8um(CAST(CAST('{table}' AS "
             + "pg_catalog.regclass) AS bigint)))) THEN FOR expired IN fencepost_expired LOOP DELETE FROM "
             + "{table} WHERE CURRENT OF fencepost_expired; EXIT WHEN pg_catalog.clock_timestamp() "
-            + "OPERATOR(pg_catalog.>) deadline; END LOOP; END IF; EXCEPTION WHEN serialization_failure THEN "
-            + "NULL; WHEN OTHERS OR query_canceled THEN RAISE WARNING USING MESSAGE = "
-            + "pg_catalog.concat('expired keys stay in {table} for now (', SQLERRM, ')'); END $$";
+            + "OPERATOR(pg_catalog.>) deadline; END LOOP; IF NOT FOUND THEN RAISE no_data_found; END IF; END "
+            + "IF; EXCEPTION WHEN no_data_found OR serialization_failure THEN NULL; WHEN OTHERS OR "
+            + "query_canceled THEN RAISE WARNING USING MESSAGE = pg_catalog.concat('expired keys stay in "
+            + "{table} for now (', SQLERRM, ')'); END $$";
     static final String ONCE_KEEP =
             "INSERT INTO {table} AS stored (key, result, kept_until) VALUES (CAST(? AS pg_catalog.text), "
             + "'fencepost has no result', '-infinity') ON CONFLICT (key) DO UPDATE SET result = coalesce(CAST(?"

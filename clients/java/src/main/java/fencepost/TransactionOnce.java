@@ -126,14 +126,16 @@ final class TransactionOnce {
             return OURS;
         }
         String lookUp = withTable(Sql.ONCE_LOOK_UP, table);
+        boolean hasWaited = false;
         Map<String, String> found;
         while ((found = Jdbc.query(connection, lookUp, reservation.subList(0, 2))).isEmpty()) {
             Map<String, String> reply = Jdbc.query(connection, withTable(Sql.ONCE_REPLACE, table), reservation);
             if (isTrue(reply.get("is_ours"))) {
                 return OURS;
-            } else if (!awaitKey(connection, reply.get("wait_for"))) {
+            } else if (hasWaited || !awaitKey(connection, reply.get("wait_for"))) {
                 break;
             }
+            hasWaited = true;
         }
         savepoint.release(); // a rollback could undo a statement of another thread
         return found.isEmpty() ? BUSY : found;

@@ -16,21 +16,20 @@ export function witnessStop(signal: AbortSignal): () => boolean {
   }
 
   signal.addEventListener("abort", () => {
-    wasSeen ||= !showsLinks() || getEventListeners(signal, "abort").length > 1 || countLinks(signal) > ownLinks;
+    wasSeen ||= !showsLinks() || getEventListeners(signal, "abort").length > 1 || isLinked(signal);
   });
-  const ownLinks = countLinks(signal);
   return () => wasSeen;
 }
 
-/** `AbortSignal.any` adds no listener, and only leaves a property of its own on the signal. */
-function countLinks(signal: AbortSignal): number {
-  return Object.getOwnPropertySymbols(signal).length;
+/** `AbortSignal.any` adds no listener, and only sets this property, which newer releases of Node declare in advance. */
+function isLinked(signal: AbortSignal): boolean {
+  const key = Object.getOwnPropertySymbols(signal).find(({ description }) => description === "kDependantSignals");
+  return key !== undefined && Reflect.get(signal, key) !== undefined;
 }
 
 /** Node doesn't promise that property, and other runtimes lack it. Without it, every abort has to count as seen. */
 function showsLinks(): boolean {
   const { signal } = new AbortController();
-  const before = countLinks(signal);
   AbortSignal.any?.([signal]);
-  return countLinks(signal) > before;
+  return isLinked(signal);
 }

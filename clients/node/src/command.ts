@@ -12,6 +12,8 @@ try {
   const program = packagedProgram();
   accessSync(program, constants.X_OK); // a failed `execve` can abort Node
   if (!process.execve) throw new Error(`this platform cannot start it from Node; run ${program} directly`);
+  // Node ignores these two, and a job would inherit that. `execve` resets a signal that has a handler to its default.
+  for (const signal of ["SIGPIPE", "SIGXFSZ"]) process.on(signal, () => {});
   process.execve(program, [program, ...process.argv.slice(2)]);
 } catch (error) {
   console.error(`fencepost: ${messageOf(error)}`);

@@ -60,6 +60,20 @@ describe("the npm packages", { concurrency: 2, timeout: 600_000 }, () => {
     assert.doesNotMatch(list, /tulip77/);
   });
 
+  it("package: a job of the command ignores the same signals as without it", async () => {
+    const job = ["grep", "^Sig[IB]", "/proc/self/status"];
+    const locked = await output(
+      "node_modules/.bin/fencepost",
+      "--store",
+      `file:${cwd}/locks`,
+      "run",
+      "a",
+      "--",
+      ...job,
+    );
+    assert.equal(locked, await output("env", ...job));
+  });
+
   it("package: CommonJS loads it, and gets the same classes as an ES module", async () => {
     const same = `import("fencepost").then((module) => console.log(name, module.Fencepost === Fencepost))`;
     const program = write("required.cjs", `${REQUIRE} ${LOCK}.then((name) => ${same});`);

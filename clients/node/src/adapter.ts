@@ -50,6 +50,8 @@ export interface LockTarget {
    * the transaction for that work.
    */
   nest?: (<T>(body: (tx: unknown) => Promise<T>) => Promise<T>) | undefined;
+  /** Calls `rollBack`, which undoes work that has failed with `error`, and tells the library's listeners of that. */
+  announceRollback?: (<T>(error: unknown, rollBack: () => Promise<T>) => Promise<T>) | undefined;
   /** Calls `use` with a view of the transaction, which shows each statement to `admit` before it is sent. */
   lend?: (<T>(admit: Admit, use: (tx: unknown) => Promise<T>) => Promise<T>) | undefined;
 }

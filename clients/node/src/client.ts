@@ -4,7 +4,7 @@ import { Endpoint } from "./endpoint.js";
 import { FencepostError, failure, type Holder, warn } from "./errors.js";
 import { FencedCall, type FencedOptions, type FencedWork } from "./fenced.js";
 import type { FencedRow, LeasedRow } from "./fenced-row.js";
-import type { Jsonified } from "./json.js";
+import type { Jsonified } from "./jsonified.js";
 import { type Leadership, type Lease, type RenewedLease, type Run, SHARED_LEASES } from "./lease.js";
 import { Leasing } from "./leasing.js";
 import type { Database } from "./libraries.js";

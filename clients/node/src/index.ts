@@ -16,7 +16,7 @@ export {
 } from "./errors.js";
 export type { FencedOptions, FencedWork } from "./fenced.js";
 export type { FencedRow, LeasedRow } from "./fenced-row.js";
-export type { Jsonified, NotStored } from "./json.js";
+export type { Jsonified, NotStored } from "./jsonified.js";
 export type { Leadership, Lease, Run } from "./lease.js";
 export type { Database, OpenTransaction, TransactionOf } from "./libraries.js";
 export { metrics } from "./metrics.js";

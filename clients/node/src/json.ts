@@ -1,56 +1,10 @@
-// Converts the results and payloads of `once`. `JSON.stringify` and `JSON.parse` change some values without an error,
+// Converts the results and payloads of `once`. `JSON.stringify` changes or empties some values without an error,
 // so these functions refuse or preserve such values.
 
 import { types } from "node:util";
-import { whatHasNotRun } from "./unfinished.js";
-
-type Json = string | number | boolean | null | readonly Json[] | { readonly [key: string]: Json };
-
-/** JSON omits these from objects, and writes null for them elsewhere. */
-// biome-ignore lint/suspicious/noConfusingVoidType: work without a result has this type
-type Omitted = undefined | void | ((...args: never[]) => unknown);
-
-/** These keep their contents where JSON doesn't look. `arrayBuffer` stands for a `Response` and its relatives. */
-type Opaque =
-  | symbol
-  | RegExp
-  | Iterable<unknown>
-  | AsyncIterable<unknown>
-  | { readonly [Symbol.toStringTag]: string }
-  | { arrayBuffer(): unknown };
-
-/**
- * The type of a result of `once`, which has been through JSON. For example, a `Date` and a `bigint` become strings, and methods
- * are left out. A value that JSON cannot hold, such as a `Map` or an `Error`, becomes {@link NotStored}.
- */
-export type Jsonified<T> = unknown extends T ? T : T extends Omitted ? null : Value<T>;
-
-/** Takes the place of a `T` that `once` cannot store, so that code which uses it doesn't compile. Return plain data. */
-export interface NotStored<T> {
-  readonly "once cannot store this value; return plain data instead": T;
-}
-
-type Value<T> = T extends Json
-  ? T
-  : T extends { toJSON(): infer Written }
-    ? Jsonified<Written>
-    : T extends bigint
-      ? string
-      : T extends Uint8Array | ArrayBuffer
-        ? { type: "Buffer"; data: number[] }
-        : T extends readonly unknown[]
-          ? { [Index in keyof T]: Jsonified<T[Index]> }
-          : T extends Opaque
-            ? NotStored<T>
-            : keyof Error extends keyof T
-              ? NotStored<T>
-              : { [Key in keyof T as KeptKey<Key, T[Key]>]: Member<T[Key]> };
-
-/** `never` for a property that JSON leaves out. In this file, `unknown extends T` tests for `any` and `unknown`. */
-type KeptKey<Key, T> = Key extends symbol ? never : unknown extends T ? Key : [T] extends [Omitted] ? never : Key;
-
-/** Like `Jsonified`, for a property. If JSON omits its value, it reads as `undefined` rather than `null`. */
-type Member<T> = unknown extends T ? T : T extends Omitted ? undefined : Value<T>;
+import { warn } from "./errors.js";
+import { isUnsafeInteger, markedAsDouble } from "./numbers.js";
+import { isSubscribable, whatHasNotRun } from "./unfinished.js";
 
 /** Returns the JSON of a result. Throws if that would lose some of its data. */
 export function resultToJson(result: unknown): string {
@@ -78,7 +32,7 @@ export function isPlain(value: unknown): boolean {
 /** Returns nothing unless `value` is a literal, an array, a valid date, or a primitive that JSON can hold. */
 function plainMembersOf(value: unknown): readonly unknown[] | undefined {
   if (typeof value === "string" || typeof value === "boolean" || value === null || value === undefined) return [];
-  if (typeof value !== "object") return Number.isFinite(value) ? [] : undefined;
+  if (typeof value !== "object") return Number.isFinite(value) && !isUnsafeInteger(value) ? [] : undefined;
   if (types.isProxy(value) || Object.hasOwn(value, "toJSON")) return undefined;
 
   const prototype = Object.getPrototypeOf(value);
@@ -91,24 +45,31 @@ function plainMembersOf(value: unknown): readonly unknown[] | undefined {
 function keepData(this: Record<string, unknown>, key: string, value: unknown): unknown {
   const original = this[key];
   if (typeof value === "bigint") return String(value);
-  if (whatHasNotRun(original)) throw unfit("work that has not run");
+  if (isUnsafeInteger(value)) return markedAsDouble(value);
+  if (whatHasNotRun(original) || isSubscribable(value)) throw unfit("work that has not run", "run it inside the work");
   if (key === "" && isTask(value)) throw unfitInstance(value);
-  return bytesOf(value)?.toJSON() ?? refuseLoss(withGetters(value), original);
+  const bytes = bytesOf(value);
+  if (bytes) return bytes.toJSON();
+
+  refuseEmptied(value, original);
+  if (typeof value === "object" && value !== null) warnOfGetters(value);
+  return value;
 }
 
-/** Returns an instance of the user's class as a plain object, with the values of its getters. */
-function withGetters(value: unknown): unknown {
-  if (typeof value !== "object" || value === null || classesOf(value).length === 0 || isBuiltIn(value)) return value;
-  const data: Record<string, unknown> = { ...value };
-  // Only a getter that a class declares has such a name. One that an ORM has added may send a query.
-  for (const [name] of gettersOf(value).filter(([name, { get }]) => get?.name === `get ${name}`)) {
-    try {
-      data[name] = Reflect.get(value, name);
-    } catch {
-      // It has no value either, usually because it needs a relation that was not loaded.
-    }
-  }
-  return Object.keys(data).length > 0 ? data : value;
+/** The prototypes whose getters we have looked for. */
+const EXAMINED = new WeakSet<object>();
+
+/** We never call a getter, since it may show what the class keeps private, or send a query. */
+function warnOfGetters(value: object): void {
+  const [prototype] = classesOf(value);
+  if (!prototype || EXAMINED.has(prototype)) return;
+  EXAMINED.add(prototype);
+  const names = gettersOf(value);
+  if (names.length === 0) return;
+  warn(
+    `a stored result has only the own fields of ${nameOf(value)}, and leaves out its getters (${names.join(", ")}); ` +
+      "give the class the method toJSON() { return { ...this }; }, and add the getters that callers should see to it",
+  );
 }
 
 /** An instance whose fields are all functions probably stands for work that has not run. */
@@ -118,13 +79,22 @@ function isTask(value: unknown): value is object {
   return fields.length > 0 && fields.every((field) => typeof field === "function");
 }
 
-/** Returns `value`, unless JSON would lose some of its data. `original` is what it was before its `toJSON`. */
+/**
+ * Returns a part of a payload, unless JSON would lose some of its data, which could make two payloads look the same.
+ * `original` is what it was before its `toJSON`.
+ */
 export function refuseLoss(value: unknown, original: unknown): unknown {
+  refuseEmptied(value, original);
+  if (typeof value === "object" && value !== null && gettersOf(value).length > 0) throw unfitInstance(value);
+  return value;
+}
+
+/** Throws if JSON would keep nothing of what `value` stands for. */
+function refuseEmptied(value: unknown, original: unknown): void {
   if (typeof value === "number" && !Number.isFinite(value)) throw unfit(`${value}`);
   if (typeof value === "bigint" || typeof value === "symbol") throw unfit(`a ${typeof value}`);
   if (value === null && types.isDate(original)) throw unfit("an invalid Date");
-  if (typeof value === "object" && value !== null && hasHiddenData(value)) throw unfitInstance(value);
-  return value;
+  if (typeof value === "object" && value !== null && hasOnlyHiddenData(value)) throw unfitInstance(value);
 }
 
 export function bytesOf(value: unknown): Buffer | undefined {
@@ -132,10 +102,9 @@ export function bytesOf(value: unknown): Buffer | undefined {
   return types.isArrayBuffer(value) ? Buffer.from(value) : undefined;
 }
 
-/** JSON writes only an object's own fields, which is enough for a literal, and for a class that just holds data. */
-function hasHiddenData(value: object): boolean {
-  if (classesOf(value).length === 0) return false;
-  return isBuiltIn(value) || gettersOf(value).length > 0 || Object.keys(value).length === 0;
+/** JSON writes only an object's own fields. */
+function hasOnlyHiddenData(value: object): boolean {
+  return classesOf(value).length > 0 && (isBuiltIn(value) || Object.keys(value).length === 0);
 }
 
 /** A literal and an array have none. */
@@ -148,9 +117,9 @@ function classesOf(value: object): object[] {
   return classes;
 }
 
-function gettersOf(value: object): [string, PropertyDescriptor][] {
+function gettersOf(value: object): string[] {
   const members = classesOf(value).flatMap((each) => Object.entries(Object.getOwnPropertyDescriptors(each)));
-  return members.filter(([name, { get }]) => get && !Object.hasOwn(value, name));
+  return members.filter(([name, { get }]) => get && !Object.hasOwn(value, name)).map(([name]) => name);
 }
 
 function isBuiltIn(value: object): boolean {
@@ -158,30 +127,23 @@ function isBuiltIn(value: object): boolean {
 }
 
 function unfitInstance(value: object): TypeError {
-  return unfit(`an instance of ${value.constructor?.name || value.toString()}`);
+  return unfit(`an instance of ${nameOf(value)}`, conversionOf(value));
 }
 
-function unfit(what: string): TypeError {
-  return new TypeError(`JSON cannot hold ${what}; convert it to plain objects, arrays, strings and finite numbers`);
+/** Returns the line to write for the usual cases. */
+function conversionOf(value: object): string | undefined {
+  if (types.isMap(value)) return "write Object.fromEntries(map)";
+  if (types.isSet(value)) return "write [...set]";
+  if (value instanceof Error) return "write { error: error.message }";
+  if (nameOf(value) === "Response") return "write await response.json()";
+  if (isBuiltIn(value) || gettersOf(value).length === 0) return undefined;
+  return "give the class a method such as toJSON() { return { id: this.id }; }";
 }
 
-const STRING_OR_NUMBER = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
-/** A number can only be rounded if it has an exponent or over 15 digits. Text in a string can match too. */
-const LONG_NUMBER = /(?<![\w".-])-?\d(?:[\d.]{15}|[\d.]*[eE])[\d.eE+-]*/g;
-
-/** Like `JSON.parse`, but a number that JavaScript would round, which another language can store, becomes a string. */
-export function parseExactly(text: string): unknown {
-  if ((text.match(LONG_NUMBER) ?? []).every(fits)) return JSON.parse(text);
-  return JSON.parse(
-    text.replace(STRING_OR_NUMBER, (token) => (token[0] === '"' || fits(token) ? token : `"${token}"`)),
-  );
+function nameOf(value: object): string {
+  return value.constructor?.name || value.toString();
 }
 
-function fits(token: string): boolean {
-  const number = Number(token);
-  if (String(number) === token) return true;
-  const digitsOf = (text: string) => text.replace(/[eE].*|[-.]/g, "").replace(/^0+|(?<!0)0+$/g, "");
-  // Some languages write a double with 17 digits, and not with as few as they can.
-  const spellings = token.includes(".") ? [String(number), number.toPrecision(17)] : [String(number)];
-  return spellings.map(digitsOf).includes(digitsOf(token));
+function unfit(what: string, advice = "convert it to plain objects, arrays, strings and finite numbers"): TypeError {
+  return new TypeError(`JSON cannot hold ${what}; ${advice}`);
 }

@@ -2,7 +2,7 @@ import { type Activities, type Activity, forwardAbort } from "./activities.js";
 import type { Endpoint } from "./endpoint.js";
 import { type FencepostError, failure, LeaseLostError, lossWithCause, reasonOf, warn } from "./errors.js";
 import type { Grant } from "./grant.js";
-import type { Jsonified } from "./json.js";
+import type { Jsonified } from "./jsonified.js";
 import type { Hold } from "./meter.js";
 import { type ReleaseOperation, sendRelease, warnOfFailedRelease } from "./release.js";
 import { storeResult } from "./result.js";

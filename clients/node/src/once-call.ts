@@ -2,15 +2,16 @@
 
 import { isUtf8 } from "node:buffer";
 import { firstRow, type LockTarget, outsideTransaction } from "./adapter.js";
-import { BusyError, type FencepostError, failure, messageOf, warn } from "./errors.js";
+import { BusyError, type FencepostError, failure, warn } from "./errors.js";
 import { fingerprintOf } from "./fingerprint.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
-import { parseExactly, resultToJson } from "./json.js";
+import { resultToJson } from "./json.js";
 import { lockTargetOf } from "./libraries.js";
 import { Loan } from "./loan.js";
+import { parseExactly } from "./numbers.js";
 import { missingTable, quotedTable } from "./once-table.js";
 import { toSpan } from "./options.js";
-import { NOT_KEPT } from "./result.js";
+import { warnNotKept } from "./result.js";
 import { isTimeout, Savepoint, sendPatiently } from "./savepoint.js";
 import type { Enclose } from "./savepoint-turns.js";
 import { findServerError } from "./server-errors.js";
@@ -92,7 +93,9 @@ export class OnceCall {
     } catch (error) {
       // Unless our work has done it, the caller has aborted the transaction, and a rollback would hide that.
       if (!this.#hasWorkBegun && findServerError(error, "25P02")) throw error;
-      if ((await savepoint.rollBack()) === "unconfirmed")
+      const rollBack = () => savepoint.rollBack();
+      const announce = this.#hasWorkBegun && !savepoint.hasEnded ? target.announceRollback : undefined;
+      if ((await (announce ? announce(error, rollBack) : rollBack())) === "unconfirmed")
         warn(
           `the database has not confirmed the rollback of the work of ${this.#key}; roll the whole transaction back`,
         );
@@ -119,7 +122,7 @@ export class OnceCall {
     let problem: unknown;
     try {
       const text = resultToJson(result);
-      result = JSON.parse(text);
+      result = parseExactly(text);
       if (Buffer.byteLength(text) > MAX_RESULT_BYTES) problem = "it takes more than 256 KiB as JSON";
       else json = Buffer.from(text);
     } catch (error) {
@@ -127,7 +130,7 @@ export class OnceCall {
     }
 
     const shouldClean = await this.#keep(target, savepoint, json);
-    if (!json) warn(`the work of ${this.#key} is done, but ${NOT_KEPT}: ${messageOf(problem)}`);
+    if (!json) warnNotKept(this.#key, problem);
     return { result, shouldClean };
   }
 

@@ -2,7 +2,7 @@ import { EnclosingWork } from "./enclosing-work.js";
 import { Endpoint } from "./endpoint.js";
 import { hasCode } from "./errors.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
-import type { Jsonified } from "./json.js";
+import type { Jsonified } from "./jsonified.js";
 import { type Lease, RenewedLease } from "./lease.js";
 import type { Leasing } from "./leasing.js";
 import { type OnceOptions, toFields } from "./options.js";

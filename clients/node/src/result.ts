@@ -2,13 +2,15 @@
 
 import type { Endpoint } from "./endpoint.js";
 import { type FencepostError, failure, hasCode, messageOf, UnavailableError, warn } from "./errors.js";
-import { type Jsonified, parseExactly, resultToJson } from "./json.js";
+import { resultToJson } from "./json.js";
+import type { Jsonified } from "./jsonified.js";
+import { parseExactly, parseVerbatim } from "./numbers.js";
 import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
 import { type Reply, STORE_TIMEOUT_MS } from "./transport.js";
 import type { Watch } from "./watchdog.js";
 
 const UNCONFIRMED = "the service has not confirmed that, so a later call may do it again";
-export const NOT_KEPT = "its result cannot be stored, so later calls fail with the code not-kept";
+const NOT_KEPT = "its result cannot be stored, so later calls fail with the code not-kept";
 /** How long a request is repeated if the lease is already over. After a pause, the connection may be gone too. */
 const LATE_MS = 5000;
 
@@ -30,15 +32,23 @@ export async function storeResult<T>(key: HeldKey, value: T): Promise<Jsonified<
   let result = value as Jsonified<T>;
   let late: Reply | undefined;
   try {
-    result = JSON.parse(resultToJson(value));
-    late = await keep(key, { result });
+    const text = resultToJson(value);
+    result = parseExactly(text) as Jsonified<T>;
+    late = await keep(key, { result: parseVerbatim(text) });
   } catch (error) {
     if (hasCode(error, "lost")) throw error;
     const outcome = await giveUpResult(key, error);
     if (typeof outcome !== "string") late = outcome;
+    else if (outcome === NOT_KEPT) warnNotKept(key.endpoint.name, error);
     else warn(`the work of ${key.endpoint.name} is done, but ${outcome}: ${messageOf(error)}`);
   }
   return late ? resultOf<T>(late) : result;
+}
+
+/** The first call succeeds, so without this, only a retry would show the mistake. */
+export function warnNotKept(key: string, problem: unknown): void {
+  const advice = "A retry may need only an id, as in return { id: order.id }";
+  warn(`the work of ${key} is done, but ${NOT_KEPT}: ${messageOf(problem)}. ${advice}`);
 }
 
 export function resultOf<T>(reply: Reply): Jsonified<T> {

@@ -2,7 +2,7 @@
 // crates/patterns/src/requests, so they share their keys.
 
 import { throwWithHttpStatus } from "./http-status.js";
-import type { Jsonified } from "./json.js";
+import type { Jsonified } from "./jsonified.js";
 import { lockTargetOf, type OpenTransaction } from "./libraries.js";
 import { OnceCall } from "./once-call.js";
 import type { OnceTableOptions } from "./once-table.js";

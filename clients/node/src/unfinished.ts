@@ -3,14 +3,13 @@
 // Refusing an Observable too would repeat the charge in `from(charge())` at each retry, since that has already begun.
 
 import { forwardAbort } from "./activities.js";
-import { hasMethods } from "./adapter.js";
 import { type FencepostError, failure } from "./errors.js";
 
 /** An Observable, such as one of RxJS. If the work returns one, the call subscribes to it, and takes its last value. */
 export interface Observable<T> {
   subscribe(observer: object): unknown;
   forEach(next: (value: T) => void): Promise<unknown>;
-  /** A Subject is a value like any other, because subscribing to it starts no work. */
+  /** A Subject is a value like any other, because subscribing to it starts no work. What its `pipe` returns is run. */
   readonly next?: never;
 }
 
@@ -49,9 +48,21 @@ function notRun(problem: string): FencepostError {
   return failure("invalid", `the work has returned ${problem}`);
 }
 
+/** Whether `value` is an Observable or a Subject. */
+export function isSubscribable(value: unknown): value is object {
+  return typeof value === "object" && hasMethods<Observable<unknown>>(value, "subscribe", "forEach");
+}
+
+/** In RxJS 7, the result of `subject.pipe(…)` is a Subject too, but one with a `source`, which it has yet to run. */
 function isObservable<T>(value: T | Observable<T>): value is Observable<T> {
-  if (typeof value !== "object" || !hasMethods<Observable<T>>(value, "subscribe", "forEach")) return false;
-  return typeof value.next !== "function";
+  return isSubscribable(value) && (!hasMethods<Iterator<T>>(value, "next") || isSubscribable(Object(value).source));
+}
+
+/** A getter is no method, and is not called: the value may be the user's own, with a getter such as `next`. */
+function hasMethods<Shape>(value: unknown, ...names: (keyof Shape & string)[]): value is Shape {
+  const object = Object(value);
+  const { __lookupGetter__: getterOf } = Object(Object.prototype);
+  return names.every((name) => !getterOf.call(object, name) && typeof object[name] === "function");
 }
 
 /** It also recognizes those that TypeScript and Babel emulate, but not a test's mock that has every method. */

@@ -4,6 +4,7 @@
 import { type ExecutionContext, Inject, Module } from "@nestjs/common";
 import { NestFactory } from "@nestjs/core";
 import { TypeOrmModule } from "@nestjs/typeorm";
+import { Exclude } from "class-transformer";
 import { Column, Entity, PrimaryGeneratedColumn, DataSource as Source } from "typeorm";
 
 export type SignedIn = { user: { id: string } };
@@ -17,6 +18,7 @@ class Order {
   @PrimaryGeneratedColumn() id!: number;
   @Column() account!: string;
   @Column() item!: string;
+  @Exclude() margin = 30;
 }
 
 class Cleaner {

@@ -47,6 +47,23 @@ export async function check(locks: Fencepost, tree: Tree): Promise<true[]> {
   return same;
 }
 
+class User {
+  name = "ann";
+  readonly #hash = "secret";
+  get passwordHash(): string {
+    return this.#hash;
+  }
+}
+
+export async function withGetters(locks: Fencepost, row: { readonly at: Date }): Promise<true> {
+  const [user, stored] = await locks.once("a", () => [new User(), row] as const);
+  const same: Same<
+    [typeof user, typeof stored],
+    [{ name: string; passwordHash?: string | undefined }, { at: string }]
+  > = true;
+  return same;
+}
+
 export async function notStored(locks: Fencepost): Promise<unknown[]> {
   const work = () => ({ response: new Response(), error: new RangeError(), seen: new Set([1]), id: 1n });
   const { response, error, seen, id } = await locks.once("a", { payload: { any: ["value"] } }, work);

@@ -200,13 +200,13 @@ describe("once in Node", { timeout: 600_000 }, () => {
         () => prisma.$queryRaw`SELECT 9007199254740993 AS fence, 'a'::bytea AS hash, 1.5 AS price`,
         [{ fence: "9007199254740993", hash: { type: "Buffer", data: [97] }, price: "1.5" }],
       ],
-      [() => source.manager.findOneBy(Order, { id: 1 } as never), { id: 1, total: 0, isFree: true }],
+      [() => source.manager.findOneBy(Order, { id: 1 } as never), { id: 1, total: 0 }],
       [() => model.findByPk(1), { id: 1, fence: "0" }],
     ];
     for (const [index, [work, row]] of rows.entries()) {
       assert.deepEqual([await locks.once(`${index}`, work), await locks.once(`${index}`, noWork)], [row, row]);
     }
-    assert.deepEqual(warnings, []);
+    assert.match(warnings.join("\n"), /^[^\n]* Order, [^\n]*\(isFree\)[^\n]*$/);
   });
 
   it("node: sets and bytes are stable payloads, and a Buffer matches that of 0.2.0", async () => {

@@ -4,7 +4,8 @@ import assert from "node:assert/strict";
 import { existsSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import { describe, it } from "node:test";
-import { BusyError, Fencepost, LeaseLostError, metrics } from "fencepost";
+import { BusyError, createOnceTable, Fencepost, LeaseLostError, metrics } from "fencepost";
+import { poolOf } from "./libraries.js";
 import { eventually, run, Servers } from "./servers.js";
 
 const HOUR_MS = 3_600_000;
@@ -16,6 +17,38 @@ describe("tests of users", { timeout: 180_000 }, () => {
     const { stdout, stderr } = await run("vitest", ["run", "--root", "vitest", "--no-color", "--testTimeout", "60000"]);
     assert.match(stdout, /Tests {2}3 passed \(3\)/);
     assert.equal(stderr, "");
+  });
+
+  it("testing: each test runner shows the warning for a result that cannot be stored", async (test) => {
+    const servers = new Servers(test);
+    const { url } = await servers.postgres();
+    await createOnceTable(poolOf(url, { max: 1 }));
+    const cwd = servers.folder;
+    const body = `test("pays", async () => {
+      const locks = await Fencepost.open("memory:tests");
+      await locks.once("charge", () => new Map());
+      await locks.close();
+      const client = await new pg.Client("${url}").connect();
+      await client.query("BEGIN");
+      await transactionOnce(client, "order", () => new Set());
+      await client.end();
+    });`;
+    const imports = (runner: string) =>
+      `import { test } from "${runner}"; import { Fencepost, transactionOnce } from "fencepost"; import pg from "pg";`;
+    const requires = `const { Fencepost, transactionOnce } = require("fencepost"); const pg = require("pg");`;
+    const runners = {
+      "node.test.mjs": [imports("node:test"), "node --test"],
+      "vitest.test.mjs": [imports("vitest"), "vitest run --testTimeout 60000"],
+      "jest.test.js": [requires, "jest --testTimeout 60000 --cacheDirectory cache"],
+    } as const;
+    writeFileSync(`${cwd}/package.json`, "{}");
+    const { NODE_TEST_CONTEXT: _, ...env } = process.env;
+    for (const [file, [header, command]] of Object.entries(runners)) {
+      writeFileSync(`${cwd}/${file}`, `${header}\n${body}`);
+      const { stdout, stderr } = await run("env", [...command.split(" "), file], { cwd, env });
+      assert.match(stdout + stderr, /FencepostWarning: the work of charge is done.*Object\.fromEntries\(map\)/, file);
+      assert.match(stdout + stderr, /FencepostWarning: the work of order is done.*\[\.\.\.set\]/, file);
+    }
   });
 
   it("testing: the manual's tests and our own pass in JUnit, without a warning", async () => {

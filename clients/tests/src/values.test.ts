@@ -5,8 +5,9 @@ import { once } from "node:events";
 import { after, before, describe, it } from "node:test";
 import { Fencepost, transactionLock } from "fencepost";
 import pg from "pg";
-import { of } from "rxjs";
+import { BehaviorSubject, of } from "rxjs";
 import { ask, Servers } from "./servers.js";
+import { warningsOf } from "./shop.js";
 
 class Row {
   constructor(readonly id = 7) {}
@@ -22,6 +23,13 @@ class Account extends Row {
   }
 }
 
+class Money {
+  readonly #cents = 12;
+  get cents(): number {
+    return this.#cents;
+  }
+}
+
 describe("values in Node", { timeout: 180_000 }, () => {
   let locks: Fencepost;
   before(async () => {
@@ -31,7 +39,7 @@ describe("values in Node", { timeout: 180_000 }, () => {
 
   it("values: once neither stores nor changes what JSON cannot hold, and refuses it as a payload", async () => {
     const collections = [new Map([[1, 2]]), new Float64Array(1), /a/, Promise.resolve(), Symbol()];
-    const instances = [new Error("declined"), new Response("paid"), new (class Declined {})()];
+    const instances = [new Error("declined"), new Response("paid"), new (class Declined {})(), new Money()];
     const values = [...collections, ...instances, NaN, -Infinity, new Date(NaN)];
     for (const [index, value] of [...values, ...values.map((value) => ({ in: [value] }))].entries()) {
       if (value instanceof Promise) continue; // the call awaits it
@@ -45,8 +53,8 @@ describe("values in Node", { timeout: 180_000 }, () => {
     class Task {
       run = () => {};
     }
-    for (const [index, value] of [new Set([1]), new Task(), { later: of(1) }].entries()) {
-      assert.equal(await locks.once(`results/${index}`, () => value), value);
+    for (const [index, value] of [new Set([1]), new Task(), { later: of(1) }, new BehaviorSubject(1)].entries()) {
+      assert.equal(await locks.once<unknown>(`results/${index}`, () => value), value);
       await assert.rejects(locks.once(`results/${index}`, String), { code: "not-kept" });
     }
     for (const payload of [1n, new Account(), String]) {
@@ -76,15 +84,31 @@ describe("values in Node", { timeout: 180_000 }, () => {
   });
 
   it("values: once gives every caller the same data, in the order of its keys", async () => {
-    const numbers = [2 ** 60, 0.1 + 0.2, 1e21, -5e-324, 2 ** -44, 0];
+    const numbers = [2 ** 60, -(2 ** 53), 1e20, 0.1 + 0.2, 1e21, -5e-324, 2 ** -44, 0];
     const result = { z: new Date(0), row: new Account(), numbers, text: '"\\1.00000000000000000001', none: undefined };
-    const expected = { z: "1970-01-01T00:00:00.000Z", row: { id: 7, balance: 12 }, numbers, text: result.text };
+    const expected = { z: "1970-01-01T00:00:00.000Z", row: { id: 7 }, numbers, text: result.text };
     for (const _ of [1, 2]) {
       assert.deepEqual(Object.entries(await locks.once("plain", () => result)), Object.entries(expected));
     }
   });
 
-  it("values: a number from another language that would be rounded comes back as its digits", async (test) => {
+  it("values: once warns of the getters that it leaves out, once for each class", async (test) => {
+    class Customer extends Account {}
+    class Described extends Account {
+      toJSON() {
+        return { balance: this.balance };
+      }
+    }
+    const warnings = warningsOf(test);
+    const work = () => [new Customer(), new Customer(), new Described(), new Row()];
+    for (const key of ["getters/1", "getters/2"]) {
+      assert.deepEqual(await locks.once(key, work), [{ id: 7 }, { id: 7 }, { balance: 12 }, { id: 7 }]);
+    }
+    assert.equal(warnings.length, 1);
+    assert.match(String(warnings[0]), /Customer.*\(balance, owner\).*toJSON\(\) \{ return \{ ...this \}/);
+  });
+
+  it("values: a number from another language that is too large or too precise comes back as its digits", async (test) => {
     const service = await new Servers(test).service("memory:digits");
     const post = (operation: string, body: string) => {
       const headers = { "content-type": "application/json", authorization: `Bearer ${service.token}` };
@@ -92,9 +116,10 @@ describe("values in Node", { timeout: 180_000 }, () => {
     };
     const { owner } = (await (await post("begin", "{}")).json()) as { owner: string };
     const numbers = "[9007199254740993, -1.234567890123456789, 12.50, 1E2, 0.10000000000000001]";
-    await post("keep", `{"owner": "${owner}", "result": ${numbers}}`);
+    const large = ["1234567890123456300", "-9007199254740992", "1000000000000000000000"];
+    await post("keep", `{"owner": "${owner}", "result": [${numbers}, [${large}], 9007199254740991, 1e18]}`);
     const result = await new Fencepost(service.url, { token: service.token }).once("a", String);
-    assert.deepEqual(result, ["9007199254740993", "-1.234567890123456789", 12.5, 100, 0.1]);
+    assert.deepEqual(result, [["9007199254740993", "-1.234567890123456789", 12.5, 100, 0.1], large, 2 ** 53 - 1, 1e18]);
   });
 
   it("values: a generator is refused, and leaves its lock and its key free", async () => {

@@ -73,15 +73,19 @@ export const knex: Library = {
   lockTargetOf(tx) {
     if (!isKnex(tx)) return undefined;
     if (!hasMethods<Transaction>(tx, "isCompleted")) throw outsideTransaction();
+    // Programs use `executionPromise` as a hook for the commit, so that of failed work must not wait for the caller's.
+    const undone = Promise.withResolvers<never>();
+    undone.promise.catch(() => {});
     return tx.client.acquireConnection().then((connection) => ({
       ...pgLockTarget(connection, tx.isCompleted),
-      lend: (admit, use) => use(lend(tx, connection, admit)),
+      announceRollback: (error, rollBack) => rollBack().finally(() => undone.reject(error)),
+      lend: (admit, use) => use(lend(tx, connection, admit, undone.promise)),
     }));
   },
 };
 
 /** Builders and nested transactions send their statements through the client that they find in `tx.context`. */
-function lend(tx: Transaction, connection: PgClient, admit: Admit): Transaction {
+function lend(tx: Transaction, connection: PgClient, admit: Admit, undone: Promise<never>): Transaction {
   // A transaction accepts only its own connection, and no view of it.
   const admitting =
     (method: "query" | "stream") =>
@@ -96,10 +100,14 @@ function lend(tx: Transaction, connection: PgClient, admit: Admit): Transaction 
     stream: admitting("stream"),
   });
   const context = Object.assign(Object.create(tx.context), { client });
+  const outcome = Promise.race([undone, tx.executionPromise]);
+  outcome.catch(() => {});
   return new Proxy(tx, {
     apply: (_, __, args) => Object.assign(tx(...args), { client }),
-    get: (_, name, lent) =>
-      name === "context" ? context : Reflect.get(tx, name === "savepoint" ? "transaction" : name, lent),
+    get(_, name, lent) {
+      if (name === "executionPromise") return outcome;
+      return name === "context" ? context : Reflect.get(tx, name === "savepoint" ? "transaction" : name, lent);
+    },
   });
 }
 

@@ -17,7 +17,7 @@ interface Sequelize {
   readonly options: { timezone?: string };
   readonly connectionManager: { pool?: { waiting?: number } };
   getDialect(): string;
-  transaction(body: (transaction: Transaction) => Promise<void>): Promise<void>;
+  transaction<T>(body: (transaction: Transaction) => Promise<T>): Promise<T>;
 }
 
 interface Transaction {
@@ -39,19 +39,25 @@ export const sequelize: Library = {
     const adapter: Adapter = {
       timeZone: db.options.timezone,
       isExhausted: () => Boolean(db.connectionManager.pool?.waiting),
-      runTransaction: (body, admit) =>
-        db.transaction(async (transaction) => {
+      async runTransaction(body, admit) {
+        // Sequelize would run the hooks after a failed COMMIT too.
+        const hooks: Hook[] = [];
+        const committed = await db.transaction(async (transaction) => {
           const client = transaction.connection;
           adapter.timeoutMs = timeoutOf(client);
-          const lent = withMembers(transaction, {
-            ...admittingMembers(transaction, admit),
-            afterCommit: (hook: Hook) => transaction.afterCommit(warningOfFailure(hook)),
-          });
+          const lent = withMembers(transaction, { ...admittingMembers(transaction, admit), _afterCommitHooks: hooks });
           // After `Sequelize.useCLS`, queries find their transaction here.
           const namespace = Object(db.constructor)._cls;
           namespace?.set("transaction", lent);
           await body(lent, (text) => sendTo(client, text)).finally(() => namespace?.set("transaction", transaction));
-        }),
+          return transaction;
+        });
+        // An error of a hook would look like a failed commit.
+        for (const hook of hooks)
+          await Promise.try(hook.bind(committed), committed).catch((error) =>
+            warn(`an afterCommit hook has failed: ${messageOf(error)}`),
+          );
+      },
     };
     return adapter;
   },
@@ -89,12 +95,6 @@ function admittingMembers({ connection }: Transaction, admit: Admit): object {
     commit: async () => admit("COMMIT"),
     rollback: async () => admit("ROLLBACK"),
   };
-}
-
-/** An error of the hook would look like a failed commit. */
-function warningOfFailure(hook: Hook): Hook {
-  return (transaction) =>
-    Promise.try(hook, transaction).catch((error) => warn(`an afterCommit hook has failed: ${messageOf(error)}`));
 }
 
 /** Version 7 keeps a transaction's connection and hooks in private fields. */

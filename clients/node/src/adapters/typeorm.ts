@@ -32,6 +32,9 @@ interface QueryRunner {
   readonly manager: Manager;
   readonly isTransactionActive: boolean;
   readonly isReleased: boolean;
+  readonly broadcaster: { broadcast(event: string): Promise<void> };
+  /** What the user passes to subscribers. */
+  data: object;
   connect(): Promise<PgClient>;
   startTransaction(): Promise<void>;
   commitTransaction(): Promise<void>;
@@ -41,14 +44,15 @@ interface QueryRunner {
 
 export const typeorm: Library = {
   adapterOf(db) {
-    const { source, runner } = partsOf(db);
+    const { source, runner: given } = partsOf(db);
     if (!source) return undefined;
-    if (runner?.isTransactionActive) throw insideTransaction();
+    if (given?.isTransactionActive) throw insideTransaction();
     const uncached = withMembers(source, { queryResultCache: undefined });
     const adapter: Adapter = {
       isExhausted: () => Boolean(source.driver.master?.waitingCount),
       async runTransaction(body, admit) {
         const runner = source.createQueryRunner();
+        if (given) runner.data = given.data;
         const client = await runner.connect();
         adapter.timeoutMs = timeoutOf(client);
         const lent = lendPg(client, admit);
@@ -81,6 +85,7 @@ export const typeorm: Library = {
     return runner.connect().then((client) => ({
       ...pgLockTarget(client, () => runner.isReleased),
       cacheFix,
+      announceRollback: (_, rollBack) => announceRollback(runner, rollBack),
       lend(admit, use) {
         const lent = lend(source, runner, client, admit);
         return use(tx === runner ? lent : lent.manager);
@@ -92,9 +97,23 @@ export const typeorm: Library = {
 /** The copy counts its nested transactions by itself, so one that failed work leaves open is not the caller's to end. */
 function lend(source: DataSource, runner: QueryRunner, client: PgClient, admit: Admit): QueryRunner {
   const view = lendPg(client, admit);
-  const queryRunner = Object.create(runner);
+  // Subscribers get the caller's runner, as they do at its commit, so `save` must put its `data` there.
+  const data = { get: () => runner.data, set: (data: object) => Object.assign(runner, { data }) };
+  const queryRunner = Object.create(runner, { data });
   const manager = Object.assign(source.createEntityManager(), { queryRunner });
   return Object.assign(queryRunner, { manager, connect: async () => view, release: refuseRelease });
+}
+
+/**
+ * Subscribers hear of a nested transaction only if the work has failed, since TypeORM reports the end of a successful one
+ * as a commit. They hear of its start too, or one that counts the depth would take the caller's transaction for ended.
+ */
+async function announceRollback<T>(runner: QueryRunner, rollBack: () => Promise<T>): Promise<T> {
+  // As in TypeORM's own `transaction`, the work's error wins over that of a subscriber.
+  const announce = (event: string) => runner.broadcaster.broadcast(event).catch(() => {});
+  for (const event of ["BeforeTransactionStart", "AfterTransactionStart", "BeforeTransactionRollback"])
+    await announce(event);
+  return await rollBack().finally(() => announce("AfterTransactionRollback"));
 }
 
 /** Subscribers run before and after the COMMIT, and can fail too, so only that statement tells the outcome. */

@@ -1,4 +1,10 @@
 //! `fencepost once`: runs the command once for a key. Later calls repeat its output and its exit code.
+//!
+//! # Design
+//!
+//! **Background work that fails is stored with its exit code, even with `--retry-failed`.** The command has succeeded,
+//! so it must not run again, and each later call must fail like the first. Rejected: storing 0, after which a caller's
+//! retry would hide a lost upload.
 
 mod output;
 
@@ -69,7 +75,7 @@ pub(crate) struct Once {
     /// Let the next call try again if the command fails
     ///
     /// By default, a failure is remembered and replayed just like a success. Use this flag if the command is safe to
-    /// repeat.
+    /// repeat. A command that has succeeded is not repeated, even if its background work then fails.
     #[arg(long)]
     pub(crate) retry_failed: bool,
     /// Run the command even though it has run before
@@ -107,6 +113,9 @@ const LAST_OUTPUT: Duration = Duration::from_secs(2);
 struct Printed {
     exit_code: u8,
     stdout: Stdout,
+    /// Why `exit_code` is not 0 although the command has succeeded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    failed_work: Option<String>,
 }
 
 /// The command's stdout.
@@ -185,9 +194,14 @@ impl Invocation<'_> {
             exit::say(&format!("{key} was run by {by} {ago} ago"));
         }
         let repeated = Ending::coded("repeated", kept.value.exit_code);
-        Ok(match kept.value.exit_code {
-            0 => repeated,
-            code => repeated.saying(format!(
+        Ok(match (kept.value.exit_code, &kept.value.failed_work) {
+            (0, _) => repeated,
+            (_, Some(failure)) => repeated.despite_quiet().saying(format!(
+                "the command for {key} succeeded earlier, so it was not run again; {}; check that work, and \
+                 pass --again only if the whole command should run again",
+                display::harmless(failure)
+            )),
+            (code, None) => repeated.saying(format!(
                 "the command for {key} failed earlier with exit code {code}; pass --again to run it again"
             )),
         })
@@ -224,7 +238,7 @@ impl Invocation<'_> {
         let began = BootClock.now();
         let watcher = AnyWatcher::of(guard.lease());
         let mut output = Output::new(&self.reader);
-        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, has_unfinished_work, .. } = tokio::select! {
+        let outcome = tokio::select! {
             outcome = self.supervisor.run(&watcher) => outcome,
             error = output.copy() => {
                 // If the command still runs, the guardian ends it when this process ends.
@@ -233,14 +247,17 @@ impl Invocation<'_> {
             }
         };
 
+        let Outcome { ending, end, by_our_signal: mut must_end, cut_short, has_unfinished_work, failed_work, .. } =
+            outcome;
         let held = BootClock.now().since(began);
         let fences = GrantInfo::of(&watcher).fences;
         let (stdout, printing) = output.finish();
 
         let is_complete = !cut_short && !has_unfinished_work;
         let ending = match end {
-            End::Code(exit_code) if is_complete && (exit_code == 0 || !self.args.retry_failed) => {
-                self.keep(guard, &Printed { exit_code, stdout: Stdout::of(&stdout) }, ending, &mut must_end).await
+            End::Code(own_code) if is_complete && (own_code == 0 || !self.args.retry_failed) => {
+                let printed = Printed { exit_code: ending.exit_code, stdout: Stdout::of(&stdout), failed_work };
+                self.keep(guard, &printed, ending, &mut must_end).await
             }
             _ => {
                 let found = guard.into_lease().release().await.ok(); // after an error, the drop repeats the release

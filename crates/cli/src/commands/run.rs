@@ -67,7 +67,8 @@ pub(crate) struct Run {
     /// Don't let a failed run use up the period of --once-per
     ///
     /// By default it does, because a job that fails everywhere would otherwise run on one host after the other. Use
-    /// this flag if the next call should repeat a command that failed or was stopped.
+    /// this flag if the next call should repeat a command that failed or was stopped. A command that has succeeded is
+    /// not repeated, even if its background work then fails.
     #[arg(long, requires = "once_per")]
     pub(crate) retry_failed: bool,
     /// Record this run for `fencepost jobs`

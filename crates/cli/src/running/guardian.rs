@@ -72,7 +72,8 @@ use crate::{
         tree::{self, Tree},
     },
     running::{
-        background::{Background, Failed},
+        background::{Background, Programs},
+        kinds::Leftover,
         wire::{Channel, Ended, Killed, Report, Request, Start},
     },
 };
@@ -183,7 +184,7 @@ fn guard_once(
         unkillable: None,
         left_behind: 0,
         killed: None,
-        failed: None,
+        survivors: Vec::new(),
         background: locked.awaited().map(Background::new),
     };
 
@@ -259,7 +260,8 @@ struct Guardian<'a> {
     unkillable: Option<Vec<i32>>,
     left_behind: usize,
     killed: Option<Killed>,
-    failed: Option<Failed>,
+    /// The processes that the guardian has let outlive the lock.
+    survivors: Vec<Leftover>,
     /// `None` if no process may outlive the command for more than the grace time.
     background: Option<Background>,
 }
@@ -304,12 +306,13 @@ impl Guardian<'_> {
             if self.end.is_some() && !(self.background.is_some() && self.tripwire.has_target()) {
                 self.tripwire.remove();
             }
+            let next = tree::next_to_reap(); // reaping erases a process's name
             match self.tree.next_change() {
                 Change::NoneLeft => return true,
                 Change::Nothing => {
                     if self.end.is_some() && self.plan.left_behind(BootClock.now()) {
+                        self.begin_to_follow_background();
                         self.report(&Report::Lingering(self.exit_code()));
-                        self.background.iter_mut().for_each(|background| background.look_soon(BootClock.now()));
                     }
                     return false;
                 }
@@ -317,13 +320,17 @@ impl Guardian<'_> {
                     Some(signal) => self.report(&Report::Stopped(signal)),
                     None => {
                         self.end = Some(status);
+                        self.background.iter_mut().for_each(|work| work.note_end_of_command(BootClock.now()));
                         // A script that has failed may have skipped the step that ends its helpers.
                         if self.locked.role == Role::Command && self.exit_code() != 0 {
                             self.plan.limit_lingering(BootClock.now());
                         }
                     }
                 },
-                Change::Of(pid, status) if !status.stopped() => self.note_end_of(pid, status, BootClock.now()),
+                Change::Of(pid, status) if !status.stopped() => {
+                    let program = next.filter(|(child, _)| *child == pid).map(|(_, program)| program);
+                    self.note_end_of(pid, program, status, BootClock.now());
+                }
                 Change::Of(..) => {}
             }
         }
@@ -369,6 +376,7 @@ impl Guardian<'_> {
             unreleased.share_with_survivors(std::mem::take(&mut self.locks));
         }
         self.locks.clear();
+        let survivors = Programs::of(std::mem::take(&mut self.survivors));
         self.report(&Report::Ended(Ended {
             code: self.exit_code(),
             signal: self.end.and_then(WaitStatus::terminating_signal),
@@ -377,7 +385,9 @@ impl Guardian<'_> {
             left_behind: self.left_behind,
             unkillable: self.unkillable.clone(),
             killed: self.killed.clone(),
-            failed: self.failed.clone(),
+            failed: self.background.as_ref().and_then(|background| background.failed.clone()),
+            failed_early: self.background.as_ref().and_then(Background::failed_early),
+            survivors,
         }));
     }
 

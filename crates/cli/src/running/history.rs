@@ -1,6 +1,7 @@
 //! Runs a command with a record in the job's history.
 
 use fencepost::{
+    Error, ErrorKind,
     jobs::{self, Recording},
     scheduler::TickTurn,
 };
@@ -25,7 +26,12 @@ pub(crate) async fn finish_tick(turn: TickTurn, recording: Recording, outcome: O
         finish(recording, &outcome, None).await;
         return outcome;
     }
-    match turn.finish_with_record(for_history(&outcome), Some(outcome.ending.exit_code), recording).await {
+    let finished = if outcome.failed_work.is_some() {
+        settle_despite_failed_work(turn, recording, &outcome).await
+    } else {
+        turn.finish_with_record(for_history(&outcome), Some(outcome.ending.exit_code), recording).await
+    };
+    match finished {
         Ok(()) => outcome,
         // The command has succeeded, but another run had taken over.
         Err(error) => {
@@ -35,10 +41,23 @@ pub(crate) async fn finish_tick(turn: TickTurn, recording: Recording, outcome: O
     }
 }
 
+/// The command's success settles the tick, so no host repeats it, while the failure in the history raises the alarm.
+async fn settle_despite_failed_work(turn: TickTurn, recording: Recording, outcome: &Outcome) -> Result<(), Error> {
+    let settled = turn.finish(jobs::Outcome::Succeeded).await;
+    finish(recording, outcome, None).await;
+    match settled {
+        Err(error) if !matches!(error.kind(), ErrorKind::Lost(_)) => {
+            tracing::warn!("{error}; the command has succeeded, but another attempt may repeat it");
+            Ok(())
+        }
+        settled => settled,
+    }
+}
+
 /// The outcome for the job's history.
 pub(crate) fn for_history(outcome: &Outcome) -> jobs::Outcome {
     match outcome.end {
-        End::Code(0) if !outcome.cut_short => jobs::Outcome::Succeeded,
+        End::Code(0) if !outcome.cut_short && outcome.failed_work.is_none() => jobs::Outcome::Succeeded,
         End::Code(_) | End::NotStarted | End::Broken => jobs::Outcome::Failed,
         End::Stopped | End::TooLate => jobs::Outcome::LeaseLost,
     }

@@ -405,7 +405,9 @@ impl Supervisor<'_> {
                             Some(leftovers) => self.judge(&leftovers, &ended, &came, &why, outcome),
                             None => outcome,
                         };
-                        return outcome.unless_killed(ended.killed).unless_failed(ended.failed);
+                        let outcome = outcome.unless_killed(ended.killed).unless_failed(ended.failed);
+                        self.mention(ended.failed_early.filter(|_| outcome.ending.exit_code == 0), &ended.survivors);
+                        return outcome;
                     }
                     None => return self.guardian_died(place, command).await,
                 },

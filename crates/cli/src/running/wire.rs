@@ -101,6 +101,10 @@ pub(crate) struct Ended {
     pub(crate) killed: Option<Killed>,
     /// The first background work that has failed.
     pub(crate) failed: Option<Failed>,
+    /// Background work that has failed before the guardian began to wait for it.
+    pub(crate) failed_early: Option<Failed>,
+    /// The programs that live on without the lock.
+    pub(crate) survivors: Programs,
 }
 
 /// The first program of the command, other than its main process, that a forwarded signal has killed.

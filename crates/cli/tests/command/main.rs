@@ -27,6 +27,8 @@ mod loss;
 mod many_names;
 mod mysql;
 mod once;
+#[cfg(not(fencepost_portable))]
+mod ordinary_scripts;
 mod outages;
 mod overlap;
 mod packaging;

@@ -197,6 +197,12 @@ impl Running {
         guardian_of(self.child.id().into())
     }
 
+    /// Reaps the process if it has ended, so that its children see it gone.
+    #[cfg(not(fencepost_portable))]
+    pub(crate) fn has_ended(&mut self) -> bool {
+        self.child.try_wait().unwrap().is_some()
+    }
+
     pub(crate) fn ended(mut self) -> Finished {
         within(LONG, move || {
             let mut stdout = String::new();

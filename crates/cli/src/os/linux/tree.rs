@@ -12,6 +12,7 @@ use std::{
 };
 
 use fencepost::clock::Moment;
+use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use rustix::{
     io::Errno,
     process::{Pid, PidfdFlags, Signal},
@@ -165,6 +166,13 @@ pub(crate) fn program_unprepared_for(process: Pid, signal: Signal) -> Option<Str
 /// Whether `signal` was sent to the process, which has not handled it yet.
 pub(crate) fn is_pending(process: Pid, signal: Signal) -> bool {
     has_signal(process, "ShdPnd:", signal) == Some(true)
+}
+
+/// The first child that has ended, and its program. It leaves the child to [`Tree::next_change`].
+pub(crate) fn next_to_reap() -> Option<(Pid, String)> {
+    let ended = waitid(Id::All, WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT).ok()?;
+    let child = Pid::from_raw(ended.pid()?.as_raw()).filter(|_| !is_out_of_sight())?;
+    Some((child, program_of(child)?))
 }
 
 pub(crate) fn parent_of(process: Pid) -> Option<Pid> {

@@ -205,6 +205,11 @@ pub(crate) fn is_pending(_process: Pid, _signal: Signal) -> bool {
     false
 }
 
+/// Without a subreaper, the only child is the command.
+pub(crate) fn next_to_reap() -> Option<(Pid, String)> {
+    None
+}
+
 /// Without a subreaper, no orphan has this process as its parent, and a daemon is soon out of reach.
 pub(crate) fn parent_of(_process: Pid) -> Option<Pid> {
     None

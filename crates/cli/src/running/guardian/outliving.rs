@@ -8,24 +8,29 @@
 //! | a crontab's line has ended | awaited | awaited | ended | survives |
 //! | any run is stopped, or `elect` | ended | ended | ended | ended |
 //!
+//! Only the command's own exit code chooses the row, also if its work fails later.
+//!
 //! The one exception is in [`LockedCommand::tree`](super::LockedCommand::tree): a line that is stopped spares GnuPG.
 //!
 //! # Design
 //!
 //! **After a success, a daemon survives, as under `flock -o`.** A deployment starts its service that way. The price is
-//! that `setsid work &` can overlap with the next holder. Rejected: waiting, since a service never ends; ending it,
-//! after which the deployment exits with 0 and has no service.
+//! that `setsid work &` can overlap with the next holder, so the run names it. Rejected: waiting, since a service never
+//! ends; ending it, after which the deployment exits with 0 and has no service.
 
 use std::time::Duration;
 
-use fencepost::clock::Moment;
+use fencepost::clock::{BootClock, Clock, Moment};
 use rustix::process::{Pid, Signal, WaitStatus};
 
 use super::{Guardian, Role};
-use crate::running::{
-    background::Programs,
-    kinds::{self, Kind, Leftover},
-    wire::{Channel, Report},
+use crate::{
+    os,
+    running::{
+        background::Programs,
+        kinds::{self, Kind, Leftover},
+        wire::{Channel, Report},
+    },
 };
 
 /// The result of a look at the processes.
@@ -41,6 +46,13 @@ impl Guardian<'_> {
         self.background.as_ref().filter(|_| self.plan.is_lingering()).map(|background| background.look_at)
     }
 
+    /// Call it as soon as the command has ended, since the signal of its `trap` shows only until a helper handles it.
+    pub(super) fn begin_to_follow_background(&mut self) {
+        let Some(background) = &mut self.background else { return };
+        background.note_dismissed(self.tree.alive().into_iter().filter_map(Pid::from_raw));
+        background.look_soon(BootClock.now());
+    }
+
     /// Reports the processes that must end before the lock does, and starts to end them if none of them is awaited.
     pub(super) fn look_at_background(&mut self, now: Moment) -> Left {
         let surviving = self.surviving_kinds();
@@ -52,7 +64,11 @@ impl Guardian<'_> {
         if others.is_empty() && !survivors.is_empty() {
             background.look_soon(now);
             let known = Vec::from_iter(survivors.iter().map(|survivor| survivor.pid).chain(self.tripwire.shell()));
-            return if self.tree.has_only(&known) { Left::OnlySurvivors } else { Left::Others };
+            if !self.tree.has_only(&known) {
+                return Left::Others;
+            }
+            self.survivors.extend(survivors);
+            return Left::OnlySurvivors;
         }
 
         let programs = Programs::of(others);
@@ -79,17 +95,21 @@ impl Guardian<'_> {
     pub(super) fn spare_survivors(&mut self) {
         let surviving = self.surviving_kinds();
         if !surviving.is_empty() {
-            let survivors = self.leftovers().into_iter().filter(|left| surviving.contains(&left.kind));
-            self.tree.spare(survivors.map(|survivor| survivor.pid));
+            let mut survivors = self.leftovers();
+            survivors.retain(|left| surviving.contains(&left.kind));
+            self.tree.spare(survivors.iter().map(|survivor| survivor.pid));
+            self.survivors.extend(survivors);
         }
     }
 
     /// Handles the end of a child other than the command.
-    pub(super) fn note_end_of(&mut self, child: Pid, status: WaitStatus, now: Moment) {
+    pub(super) fn note_end_of(&mut self, child: Pid, program: Option<String>, status: WaitStatus, now: Moment) {
         self.tripwire.forget(child);
-        if let Some(background) = self.background.as_mut().filter(|_| self.plan.is_lingering()) {
-            let failure = background.failure_of(child, status).filter(|_| !self.plan.is_stopped());
-            self.failed = self.failed.take().or(failure);
+        let Some(background) = &mut self.background else { return };
+        if !self.plan.is_stopped() && !self.plan.is_ending() {
+            background.note_end(child, program, os::exit_code(status), now);
+        }
+        if self.plan.is_lingering() {
             background.look_soon(now);
         }
     }
@@ -103,9 +123,8 @@ impl Guardian<'_> {
             return &[];
         }
 
-        let has_succeeded = self.exit_code() == 0 && self.failed.is_none();
         match self.locked.role {
-            Role::Command if has_succeeded => &[Kind::Daemon, Kind::Shared],
+            Role::Command if self.exit_code() == 0 => &[Kind::Daemon, Kind::Shared],
             Role::Command | Role::CronJob => &[Kind::Shared],
             Role::HealthCheck | Role::Leader => &[],
         }

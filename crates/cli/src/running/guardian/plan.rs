@@ -145,6 +145,11 @@ impl Plan {
         matches!(self.phase, Phase::Lingering { .. })
     }
 
+    /// Whether the guardian has begun to end the processes.
+    pub(crate) fn is_ending(&self) -> bool {
+        matches!(self.phase, Phase::Ending { .. } | Phase::Killing { .. })
+    }
+
     /// Stops waiting for the processes that have outlived the command. Returns the step that is due at once.
     pub(crate) fn end_leftovers(&mut self, now: Moment) -> Option<Step> {
         self.end(now, self.grace)

@@ -1,6 +1,7 @@
 //! Follows the processes that outlive the command, and fails the run if their work has failed or was cut off.
 
 use rustix::process::Signal;
+use tracing::Level;
 
 use super::{End, Outcome, Supervisor, job_control::RunsIn};
 use crate::{
@@ -12,9 +13,13 @@ use crate::{
     running::{
         background::{Failed, Programs},
         guardian::Role,
+        kinds::Kind,
         wire::{Ended, Killed},
     },
 };
+
+/// Without the parentheses, the `exit` of a keep-alive loop would skip the `|| true`.
+const EXCUSE_A_HELPER: &str = "write it as `( HELPER ) || true`, or `wait` for it after you kill it";
 
 /// What the supervisor knows of the processes that a command has left behind.
 pub(super) struct Leftovers {
@@ -44,10 +49,32 @@ impl Supervisor<'_> {
                 self.take_terminal_back(*place);
                 *place = RunsIn::Own(None);
             }
-            let work = programs.work();
+            let work = programs.with_pids(Kind::Work);
             exit::say(&format!("the command has ended; keeping the lock until its background work finishes: {work}"));
         }
         self.background.send_replace(Some(programs));
+    }
+
+    /// Tells the user what the exit code does not. Shared daemons go unnamed, since they do none of the command's work.
+    pub(super) fn mention(&self, failed_early: Option<Failed>, survivors: &Programs) {
+        if self.locked.global.quiet {
+            return;
+        }
+        if let Some(failed) = failed_early {
+            let job = self.locked.names.first().filter(|_| self.locked.role == Role::CronJob);
+            let warning = format!(
+                "warning: background work failed just as the command ended: {failed}; the run still counts as a \
+                 success, so check that work; if it is only a helper, {EXCUSE_A_HELPER}"
+            );
+            exit::log(Level::WARN, job.map(|name| name.as_str()), &warning);
+        }
+        if survivors.have_daemon() {
+            let daemons = survivors.with_pids(Kind::Daemon);
+            exit::say(&format!(
+                "these programs have detached, and live on without the lock: {daemons}; if they need it, run them in \
+                 the foreground"
+            ));
+        }
     }
 
     /// Turns a success into a failure if background work was stopped: by one of the signals that `came`, or else by the
@@ -103,18 +130,19 @@ impl Outcome {
         Self { end: End::Code(ending.exit_code), cut_short: true, ..outcome }.failing_with(ending)
     }
 
-    /// Turns a success into a failure if background work has `failed`.
+    /// Gives a success the exit code of background work that has `failed`. The command's own `end` stays.
     pub(super) fn unless_failed(self, failed: Option<Failed>) -> Self {
-        let Some(Failed { program, code }) = failed else { return self };
-        let failure =
-            format!("the command's background work failed: {} exited with {code}", display::harmless(&program));
+        let Some(failed) = failed else { return self };
+        let failure = format!("the command's background work failed: {failed}");
         if self.end != End::Code(0) {
             return Self { ending: self.ending.adding(failure), ..self };
         }
 
-        let message = format!("{failure}; if that is harmless, end that work with `|| true`");
-        let ending = Ending::coded("ended", code).saying(message).adding_any(self.ending.message).despite_quiet();
-        Self { ending, end: End::Code(code), failed_work: Some(failure), ..self }
+        let message =
+            format!("{failure}; the command itself succeeded; if that work is only a helper, {EXCUSE_A_HELPER}");
+        let ending =
+            Ending::coded("ended", failed.code).saying(message).adding_any(self.ending.message).despite_quiet();
+        Self { ending, failed_work: Some(failure), ..self }
     }
 
     /// Replaces the ending, but keeps its message.

@@ -15,7 +15,8 @@ pub(crate) struct Outcome {
     pub(crate) cut_short: bool,
     /// Whether work that the command had left in the background was stopped. The exit code is then never 0.
     pub(crate) has_unfinished_work: bool,
-    /// The message about background work whose failure has turned the command's success into a failure.
+    /// The message about background work that has failed after the command's success. `ending` then has the work's
+    /// exit code, but `end` keeps the command's 0, so that nothing repeats the command.
     pub(crate) failed_work: Option<String>,
     /// Whether the command has left processes that cannot be ended.
     pub(crate) runs_on: bool,

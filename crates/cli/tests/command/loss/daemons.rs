@@ -37,10 +37,19 @@ fn a_daemon_survives_a_success_and_keeps_no_lock_in_a_directory() {
     ] {
         let world = World::new();
         let (running, daemon) = start(&world, call, DAEMON);
-        assert_eq!(running.ended().with_code(0).stderr, "", "{call}");
+        let stderr = running.ended().with_code(0).stderr;
+        let is_named = stderr.contains("without the lock") && stderr.contains(&format!("(pid {})", daemon.0));
+        assert!(is_named && stderr.lines().count() == 1, "{call}: {stderr}");
         assert!(is_alive(daemon.0), "{call}");
         world.shell(&format!("$FENCEPOST {next} --wait=0s -- true")).with_code(0);
     }
+}
+
+#[test]
+fn a_quiet_run_does_not_name_its_daemon() {
+    let world = World::new();
+    let (running, _daemon) = start(&world, "-q run a", DAEMON);
+    assert_eq!(running.ended().with_code(0).stderr, "");
 }
 
 #[test]
@@ -117,6 +126,7 @@ fn a_private_agent_is_ended_without_a_wait_and_the_daemon_beside_it_is_not() {
     let agent = Daemon(running.line_pid());
     let stderr = running.ended().with_code(0).stderr;
     assert!(stderr.contains("ended 1 process that the command left behind: ssh-agent"), "{stderr}");
+    assert!(stderr.contains(&format!("(pid {}); if they need it", daemon.0)), "{stderr}");
     assert!(is_alive(daemon.0) && !is_alive(agent.0));
 }
 
@@ -149,12 +159,12 @@ fn a_daemon_ends_with_a_run_that_is_stopped_even_if_the_script_exits_with_0() {
 }
 
 #[test]
-fn a_daemon_ends_if_the_work_beside_it_fails() {
+fn a_daemon_survives_if_the_work_beside_it_fails() {
     let world = World::new();
     let script = format!("{DAEMON}; (until test -e gate; do sleep 0.05; done; exit 3) &");
     let (mut running, daemon) = start(&world, "run --grace=200ms a", &script);
     running.error_with("background work");
     fs::write(world.directory.path().join("gate"), "").unwrap();
     running.ended().with_code(3);
-    assert!(!is_alive(daemon.0));
+    assert!(is_alive(daemon.0));
 }

@@ -43,6 +43,7 @@ const PYTHON_PACKAGE: &str = "needs the Python package; python/tests runs its ex
 const BANK: &str = "quotes examples/bank; python/tests/test_example_bank.py checks that, and runs its tests";
 const RECIPES: &str = "the tests in page_examples/recipes.rs run it";
 const ONCE_TABLE: &str = "crates/fencepost/tests/client/transaction_once/table.rs runs these statements";
+const BEFORE_AND_AFTER: &str = "compares two fragments of the reader's program, on the upgrade page";
 const CLIENTS: &str = "scripts/testing/test-clients compiles the examples for Node and Java";
 const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the examples";
 
@@ -131,6 +132,8 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("TRUNCATE orders;", "scripts/testing/test-clients resets a table with these statements"),
     ("ON fencepost_requests", ONCE_TABLE),
     ("TABLE fencepost_requests SET SCHEMA", ONCE_TABLE),
+    ("# before\n", BEFORE_AND_AFTER),
+    ("// before\n", BEFORE_AND_AFTER),
     ("option httpchk", "three_hosts.rs runs HAProxy with these lines"),
 ];
 

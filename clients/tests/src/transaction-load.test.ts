@@ -46,6 +46,35 @@ describe("transactionOnce in Node on a busy server", { timeout: 900_000 }, () =>
     assert(names.size <= TASKS + 1 && queries.length < 100, queries.join("\n"));
   });
 
+  it("node: a batch in one transaction adds few entries to pg_stat_statements, and survives failed work", async (test) => {
+    const { url, pool, entries } = await setUp(test, "shared_preload_libraries=pg_stat_statements");
+    await pool.query("CREATE EXTENSION pg_stat_statements");
+    const batch = Array.from({ length: 60 }, (_, entry) => entry);
+    for (const name of [...KINDS, "postgres.js 3", "Drizzle on postgres.js", "Drizzle on postgres.js 3"] as const) {
+      await pool.query("TRUNCATE ledger, fencepost_requests; SELECT pg_stat_statements_reset()");
+      const { transaction, send } = await connect(test, name, url, { max: 1 });
+      const write = (tx: unknown, entry: number) =>
+        transactionOnce(tx as never, `inner ${entry}`, async (own) => {
+          await send(own, `INSERT INTO ledger VALUES (${entry})`);
+          await send(own, `SELECT 1 / ${entry % 3}`);
+        });
+      await transaction(async (tx) => {
+        for (const entry of batch)
+          await transactionOnce(tx as never, `${entry}`, (own) => write(own, entry)).catch(() => {});
+      });
+
+      assert.deepEqual(
+        await entries(),
+        batch.filter((entry) => entry % 3),
+        name,
+      );
+      const { rows } = await pool.query(
+        "SELECT query FROM pg_stat_statements WHERE query ~* '^(savepoint|rollback|release)'",
+      );
+      assert(rows.length < 10, `${name}: ${rows.map((row) => row.query)}`);
+    }
+  });
+
   it("node: calls from two copies of the package never have the same savepoint at once", async (test) => {
     const { pool, servers } = await setUp(test);
     cpSync("node_modules/fencepost", `${servers.folder}/copy`, { recursive: true });

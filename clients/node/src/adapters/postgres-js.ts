@@ -36,6 +36,8 @@ interface Hooks {
 const GUARDED = new WeakMap<Sql, Promise<Sql>>();
 /** The views. They need no further guard. */
 const VIEWS = new WeakSet<Sql>();
+/** What `forgiving` has returned for each `sql`. */
+const FORGIVING = new WeakMap<Sql, Sql>();
 
 export const postgresJs: Library = {
   adapterOf(db) {
@@ -61,15 +63,27 @@ export const postgresJs: Library = {
 };
 
 function lockTarget(tx: Sql): LockTarget {
-  // A failed statement fails the whole transaction, even if its error was caught, unless it had a savepoint's `sql`.
-  const nest = tx.savepoint;
+  const { savepoint } = tx;
   return {
     send: (text) => tx.unsafe(text).values(),
-    isOpen: Boolean(nest),
+    isOpen: Boolean(savepoint),
     timeoutMs: timeoutOf(tx),
-    nest,
+    nest: savepoint && (async (body) => await body(FORGIVING.get(tx) ?? (await forgiving(tx, savepoint)))),
     lend: (admit, use) => use(lend(tx, admit)),
   };
+}
+
+/**
+ * Returns a `sql` whose failures the library forgets. One on `tx` fails the whole transaction, even if it was caught and
+ * rolled back, while one on a savepoint's `sql` counts only until that savepoint's callback has returned.
+ *
+ * All calls on `tx` share it, and undo their work with a savepoint of their own. The library numbers its savepoints, so
+ * one per call would fill `pg_stat_statements` during a large batch.
+ */
+async function forgiving(tx: Sql, savepoint: NonNullable<Sql["savepoint"]>): Promise<Sql> {
+  const inner = await savepoint(async (inner) => inner);
+  FORGIVING.set(tx, inner).set(inner, inner);
+  return inner;
 }
 
 function lend(tx: Sql, admit: Admit): Sql {
@@ -143,6 +157,7 @@ function viewOf(tx: Sql, hooks: Hooks): Sql {
     },
   });
   VIEWS.add(view);
+  if (FORGIVING.get(tx) === tx) FORGIVING.set(view, view);
   return view;
 }
 

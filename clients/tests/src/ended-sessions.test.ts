@@ -9,7 +9,13 @@ import { connect, type Library, type LibraryName } from "./libraries.js";
 import { ask, eventually } from "./servers.js";
 import { ORDER, openShop, type Shop } from "./shop.js";
 
-const NAMES: LibraryName[] = ["postgres.js", "postgres.js 3", "Drizzle on postgres.js 3"];
+const NAMES: LibraryName[] = [
+  "postgres.js",
+  "postgres.js 3",
+  "Drizzle on postgres.js 3",
+  "Kysely on postgres.js",
+  "Kysely on postgres.js 3",
+];
 const CHECKS = { lateWrite, lateWork, nobodyElse, staleHolder, lateCall, lateLock, strayRollback, queuedStatements };
 
 describe("a session that ends during the work", { concurrency: 3, timeout: 300_000 }, () => {
@@ -36,6 +42,8 @@ async function setUp(test: TestContext, name: LibraryName, shop: Shop) {
 
   return {
     ...library,
+    name,
+    sql,
     shop,
     insert: (tx: unknown, entry: number) => send(tx, `INSERT INTO ledger VALUES (${entry})`),
     entries: async () => (await shop.pool.query("SELECT entry FROM ledger ORDER BY 1")).rows.map((row) => row.entry),
@@ -167,7 +175,8 @@ async function lateLock(world: World): Promise<void> {
 
 /** A transaction that makes none of our calls must not end ours, after which the work's writes would commit one by one. */
 async function strayRollback(world: World): Promise<void> {
-  const { once, send, insert, entries, terminate } = world;
+  const { name, once, transaction, send, insert, entries, terminate } = world;
+  const losesConnection = name.startsWith("Kysely") && !("batch" in world.sql);
   await once("earlier", () => {});
   const other = stall();
   const failing = begin(world, async (tx) => {
@@ -176,28 +185,29 @@ async function strayRollback(world: World): Promise<void> {
     throw new Error("declined");
   });
   await other.reached.then(terminate);
-  await once("k", async (tx) => {
+  const call = once("k", async (tx) => {
     await insert(tx, 2);
     other.resume();
     await assert.rejects(failing);
+    // Kysely also gives the connection back, and the pool's next user would commit the first write.
+    if (losesConnection) await transaction((tx) => insert(tx, 4));
     await send(tx, "SELECT 1");
     await insert(tx, 3);
   });
-  assert.deepEqual(await entries(), [2, 3]);
+  await (losesConnection ? assert.rejects(call) : call);
+  assert.deepEqual(await entries(), losesConnection ? [4] : [2, 3]);
 }
 
 /** A statement with parameters holds up the next ones. If those never settled, `fenced` would keep its lock for ever. */
-async function queuedStatements({ shop, db, terminate }: World): Promise<void> {
+async function queuedStatements({ name, shop, db, send, terminate }: World): Promise<void> {
   const isAsleep = async () =>
     (await shop.pool.query("SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep'")).rowCount === 1;
   const call = shop.locks.fenced(db, ORDER, async (tx) => {
     const sql: postgres.TransactionSql = Object(tx).session?.client ?? tx;
-    await Promise.allSettled([
-      sql`SELECT pg_sleep(${60})`,
-      sql`SELECT ${1}`,
-      sql.savepoint((inner) => inner`SELECT 1`),
-      eventually(isAsleep).then(terminate),
-    ]);
+    const statements = name.startsWith("Kysely")
+      ? [send(tx, "SELECT pg_sleep(60)"), send(tx, "SELECT 1")]
+      : [sql`SELECT pg_sleep(${60})`, sql`SELECT ${1}`, sql.savepoint((inner) => inner`SELECT 1`)];
+    await Promise.allSettled([...statements, eventually(isAsleep).then(terminate)]);
   });
   await assert.rejects(call);
   assert.deepEqual(await shop.locks.holders(ORDER.lock), []);

@@ -51,7 +51,7 @@ const LIBRARIES = {
   },
   "Drizzle on postgres.js": (url, settings) => onDrizzle(sqlOf(url, settings)),
   Kysely: (url, settings) => onKysely(new PostgresDialect({ pool: poolOf(url, settings) })),
-  "Kysely on postgres.js": (url, settings) => onKysely(new PostgresJSDialect({ postgres: sqlOf(url, settings) })),
+  "Kysely on postgres.js": (url, settings) => onKyselyWith(sqlOf(url, settings)),
   Prisma(url, settings) {
     // Prisma 6 never gives a connection back after a failed COMMIT or ROLLBACK.
     const max = Prisma.prismaVersion.client.startsWith("6.") ? 1000 : settings.max;
@@ -102,6 +102,7 @@ const LIBRARIES = {
 /** Only the tests that name these use them. */
 const VARIANTS = {
   "Drizzle on postgres.js 3": (url, settings) => onDrizzle(sqlOf(url, settings, postgres3 as never)),
+  "Kysely on postgres.js 3": (url, settings) => onKyselyWith(sqlOf(url, settings, postgres3 as never)),
 } satisfies Record<string, Connect>;
 
 export type LibraryName = keyof typeof LIBRARIES | keyof typeof VARIANTS;
@@ -170,6 +171,13 @@ function onDrizzle(sql: postgres.Sql): Parts {
   const db = drizzleOnPostgresJs(sql);
   const send = async (handle: unknown, text: string) => [...(await (handle as typeof db).execute(text))];
   return { db, send, transaction: (body) => db.transaction(body), close: () => sql.end({ timeout: 0 }) };
+}
+
+/** Like Drizzle, its `db` has the driver in `$client`. */
+function onKyselyWith(sql: postgres.Sql): Parts {
+  const parts = onKysely(new PostgresJSDialect({ postgres: sql }));
+  Object.assign(parts.db, { $client: sql });
+  return parts;
 }
 
 function onKysely(dialect: Dialect): Parts {

@@ -1,6 +1,7 @@
 // Kysely shows nobody its pool or its driver, so this adapter uses its transactions, and works with any dialect.
 
 import { type Admit, hasMethods, insideTransaction, type Library, type SendStatement } from "../adapter.js";
+import { type DialectConnection, executeGuarded, mayNeedGuard } from "./kysely-postgres-js-3.js";
 import { refuseOpenTransaction } from "./pg.js";
 
 /** A transaction of Kysely. */
@@ -21,7 +22,9 @@ interface Kysely {
 
 /** It runs the statements of a Kysely object. Each copy of that object has a copy of it, with the same provider. */
 interface Executor {
-  provideConnection(use: (connection: object) => Promise<unknown>): Promise<unknown>;
+  /** All copies of one Kysely instance have the same. */
+  readonly adapter: object;
+  provideConnection(use: (connection: DialectConnection) => Promise<unknown>): Promise<unknown>;
   withConnectionProvider(provider: Pick<Executor, "provideConnection">): Executor;
   withPlugin(plugin: object): Executor;
 }
@@ -46,35 +49,55 @@ export const kysely: Library = {
 };
 
 function senderOf(db: Kysely): SendStatement {
-  const plain = db.withoutPlugins(); // they could parse the values of a reply
+  const plain = guarded(db.withoutPlugins()); // they could parse the values of a reply
   return async (sql) => {
     const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
     return (await plain.executeQuery({ sql, parameters: [], query, queryId: { queryId: "fencepost" } })).rows;
   };
 }
 
-/** A plugin could not do this, since compiled queries and `withoutPlugins()` go around it. */
+/** Returns a copy whose first statement guards the connection, if that is one of postgres.js 3. */
+function guarded(db: Kysely): Kysely {
+  const { adapter } = db.getExecutor();
+  return mayNeedGuard(adapter) ? around(db, (_, send, connection) => executeGuarded(adapter, connection, send)) : db;
+}
+
 function lend(tx: Kysely, admit: Admit): Kysely {
+  return around(tx, (text, send) => {
+    admit(text);
+    return send();
+  });
+}
+
+/**
+ * Returns a copy whose statements pass through `intercept`. A plugin could not do this, since compiled queries and
+ * `withoutPlugins()` go around it.
+ */
+function around(
+  tx: Kysely,
+  intercept: (text: string, send: () => unknown, connection: DialectConnection) => unknown,
+): Kysely {
   // Kysely's connection has private fields, so its methods must be called on the original.
-  const admitting: ProxyHandler<object> = {
+  const intercepting: ProxyHandler<DialectConnection> = {
     get(connection, name) {
       const member = Reflect.get(connection, name);
       if (typeof member !== "function") return member;
       return (...args: unknown[]) => {
-        if (name === "executeQuery" || name === "streamQuery") admit(Object(args[0]).sql);
-        return Reflect.apply(member, connection, args);
+        const call = () => Reflect.apply(member, connection, args);
+        const sends = name === "executeQuery" || name === "streamQuery";
+        return sends ? intercept(Object(args[0]).sql, call, connection) : call();
       };
     },
   };
   const executor = tx.getExecutor();
-  const guarded = executor.withConnectionProvider({
-    provideConnection: (use) => executor.provideConnection((connection) => use(new Proxy(connection, admitting))),
+  const replacement = executor.withConnectionProvider({
+    provideConnection: (use) => executor.provideConnection((connection) => use(new Proxy(connection, intercepting))),
   });
   // Kysely has no way to set a transaction's executor, but `withPlugin` builds its copy from what this method returns.
-  executor.withPlugin = () => guarded;
-  const lent = tx.withPlugin({});
+  executor.withPlugin = () => replacement;
+  const copy = tx.withPlugin({});
   Reflect.deleteProperty(executor, "withPlugin");
-  return lent;
+  return copy;
 }
 
 function isKysely(db: unknown): db is Kysely {

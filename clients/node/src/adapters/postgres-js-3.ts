@@ -42,6 +42,8 @@ const WRAPPED = new WeakSet<Connection>();
 /** The reservation in which each `handler` has sent its first statement. */
 const RESERVATIONS = new WeakMap<object, Reservation>();
 const GUARDS = new WeakMap<Reservation, Guard>();
+/** The guard that has last called `holdUntilRelease` for each connection. */
+const HOLDERS = new WeakMap<Connection, Guard>();
 
 /**
  * Only a statement gets to see its connection, so this sends two empty ones. The first makes the connection look full, and
@@ -76,6 +78,7 @@ export class Guard {
   readonly #unsettled = new Set<Query>();
   readonly #ended = Promise.withResolvers<void>();
   #refusal: (() => unknown) | undefined;
+  #rollBack: (() => void) | undefined;
 
   constructor(connection: Connection) {
     this.#connection = connection;
@@ -118,9 +121,37 @@ export class Guard {
     }
   }
 
+  /**
+   * An earlier user of the connection can release it late, in the middle of this reservation. The pool's next user would
+   * then commit half of our work, so the guard first sends the statement that `createRollback` returns.
+   */
+  holdUntilRelease(createRollback: () => Query): void {
+    if (this.hasEnded) return;
+    HOLDERS.set(this.#connection, this);
+    this.#rollBack = () => {
+      const rollback = createRollback();
+      rollback.catch(() => {});
+      this.#connection.execute(rollback);
+    };
+  }
+
+  /** Calls `giveBack` unless the pool already has the connection. */
+  release(giveBack: () => void): void {
+    if (this.hasEnded) return;
+    this.#end(transactionHasEnded);
+    giveBack();
+  }
+
   get hasEnded(): boolean {
-    if (this.#connection.reserved !== this.#reservation) this.#end(transactionHasEnded);
+    this.noteLoss();
     return this.#refusal !== undefined;
+  }
+
+  /** Ends the transaction if the connection is no longer reserved for it. */
+  noteLoss(): void {
+    if (this.#refusal || this.#connection.reserved === this.#reservation) return;
+    this.#end(transactionHasEnded);
+    this.#rollBack?.();
   }
 
   refusal(): unknown {
@@ -143,6 +174,7 @@ function wrapExecute(connection: Connection): void {
   const { execute } = connection;
   WRAPPED.add(connection);
   connection.execute = (query) => {
+    HOLDERS.get(connection)?.noteLoss();
     const present = connection.reserved;
     if (present && !RESERVATIONS.has(query.handler)) RESERVATIONS.set(query.handler, present);
     const own = RESERVATIONS.get(query.handler);

@@ -31,6 +31,8 @@ from fencepost.errors import Invalid
 
 Result = TypeVar("Result")
 
+COMMIT_EVENTS = ("before_commit", "after_commit")
+
 _NO_AUTOCOMMIT = "use a connection without the isolation level AUTOCOMMIT"
 
 _open_savepoints: WeakSet[Any] = WeakSet()
@@ -80,7 +82,7 @@ class SessionOrConnection(Transaction):
         """See `Transaction`."""
 
         def begin() -> Rows:
-            with _naming_savepoint(self._connection, savepoint):
+            with _naming_savepoint(self._connection, savepoint), muting(self._session, "after_begin"):
                 self._savepoint = self._session.begin_nested()
                 self._root = self._session.get_transaction()
                 _open_savepoints.add(self._savepoint)
@@ -135,7 +137,8 @@ class SessionOrConnection(Transaction):
     def _release(self) -> None:
         assert self._savepoint is not None
         _open_savepoints.discard(self._savepoint)
-        self._savepoint.commit()
+        with muting(self._session, *COMMIT_EVENTS):
+            self._savepoint.commit()
 
     def _roll_back(self) -> None:
         savepoint = self._savepoint
@@ -199,6 +202,20 @@ def wait_for(turn: Turn) -> None:
     if turn.was_queued:
         current = getattr(sys.modules.get("greenlet"), "getcurrent", object)()
         await_only(turn.wait_async()) if hasattr(current, "__sqlalchemy_greenlet_provider__") else turn.wait()
+
+
+@contextlib.contextmanager
+def muting(session: Session | sa.Connection, *events: str) -> Iterator[None]:
+    """Hide a step of ours from the session's listeners, which would take it for the user's begin or commit.
+
+    SQLAlchemy fires these events for savepoints too, and has no switch for that. Rejected: a savepoint on the
+    connection alone, whose rollback would leave the objects of failed work in the session.
+    """
+    with contextlib.ExitStack() as ends:
+        for event in events if isinstance(session, Session) else ():
+            ends.callback(setattr, session.dispatch, event, getattr(session.dispatch, event))
+            setattr(session.dispatch, event, lambda *_: None)
+        yield
 
 
 @contextlib.contextmanager

@@ -24,7 +24,14 @@ from fencepost._sqlalchemy_filters import warn_of_filters
 from fencepost._sqlalchemy_objects import loaded_attributes
 from fencepost._sqlalchemy_provisional import reload
 from fencepost._sqlalchemy_rows import Connected, connect, refuse_eager_models
-from fencepost._sqlalchemy_transactions import SessionOrConnection, acquire, connection_of, wait_for
+from fencepost._sqlalchemy_transactions import (
+    COMMIT_EVENTS,
+    SessionOrConnection,
+    acquire,
+    connection_of,
+    muting,
+    wait_for,
+)
 from fencepost._tables import failed_transaction, open_transaction
 from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_statement, create_table, without_loop
 from fencepost._transaction_once import Options as OnceOptions
@@ -442,7 +449,7 @@ def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = Fa
         warn_of_filters(session)
     loaded = loaded_attributes(session) if reloading and isinstance(session, Session) else []
     with block.explaining(lambda error: isinstance(error, (StaleDataError, ObjectDeletedError))):
-        block.advance(lambda: _transaction(session, block))
+        block.advance(lambda: _transaction_of_advance(session, block))
         with _transaction(session, block) as databases:
             transaction = session.get_transaction()
             block.begin(databases)
@@ -459,6 +466,14 @@ def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = Fa
                 block.check(session.flush if isinstance(session, Session) and has_changes(session) else None)
             elif isinstance(session, Session) and not session.is_active:  # a flush has failed
                 raise block.fail(failed_transaction())
+
+
+@contextlib.contextmanager
+def _transaction_of_advance(session: Session | sa.Connection, block: Block) -> Iterator[list[Connected]]:
+    """Listeners hear of its begin, since they may choose the tenant, but not of its commit, which has no work."""
+    with contextlib.ExitStack() as during_commit, _transaction(session, block) as databases:
+        yield databases
+        during_commit.enter_context(muting(session, *COMMIT_EVENTS))
 
 
 @contextlib.contextmanager

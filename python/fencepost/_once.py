@@ -31,6 +31,8 @@ Result = TypeVar("Result")
 Raised = TypeVar("Raised", bound=BaseException)
 
 _CLOSE_FIRST = "; await `locks.aio.close()` before the event loop ends, with enough `stop_timeout`"
+# How the message of `NotKept::Unfit` begins.
+_UNFIT = "the result cannot be stored, so a repeated request gets no result: "
 
 
 class Once:
@@ -125,10 +127,11 @@ class Once:
         working = self.run_async(claim, work, _CLOSE_FIRST)
         return await _shielded.run(self._client, self._key, working, outlives_caller=outlives_caller)
 
-    def outcome(self, result: Result) -> Result:
+    def outcome(self, result: Result, work: Callable[[], object]) -> Result:
         """Return the result, or raise the refusal. After a response, that would only roll back the request's writes."""
         if self._refusal and not AnsweredRequest.current():
             raise self._refusal
+        self.results.warn(work)
         return result
 
     @contextlib.contextmanager
@@ -159,6 +162,8 @@ class Once:
     def _log(self, problem: str | None) -> None:
         if self._refusal:  # its caller may have left
             logger.error("%s", self._refusal)
+        elif problem is not None and problem.startswith(_UNFIT):
+            self.results.note_unfit(problem.removeprefix(_UNFIT))
         elif problem is not None:
             logger.warning("%s: %s", self._key, problem)
 

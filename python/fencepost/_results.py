@@ -9,16 +9,20 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import contextlib
+import dataclasses
 import inspect
 import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
 from fencepost._leases import logger
-from fencepost._values import Codec, decode, encode, encode_exactly
+from fencepost._typed_strings import decode_typed, encode_typed
+from fencepost._values import Codec, encode, encode_exactly
+from fencepost._warnings import warn_after_work
 from fencepost.errors import Invalid
 
 KEY_IS_FREE = "the key is free, and a retry repeats all that the work has done"
+_FIX_CODEC = "in `codec=(to_json, from_json)`, the first function must return plain data, which the second gets back"
 
 
 def finish(work: Callable[[], object], async_form: str) -> object:
@@ -57,6 +61,8 @@ def is_observable(result: object) -> bool:
 class Results:
     """Converts the result of one call."""
 
+    _warning: str | None = None
+
     def __init__(self, key: str, codec: Codec[Any] | None) -> None:
         self._key = key
         self._codec = codec
@@ -64,27 +70,57 @@ class Results:
     def encode(self, result: object) -> str | None:
         """Return the text to store, or None if there is none."""
         try:
-            return encode(self._codec[0](result)) if self._codec else encode_exactly(result)
+            if self._codec:
+                return encode_typed(self._codec[0](result), encode)
+            return encode_typed(result, encode_exactly)
         except Exception as unfit:
-            logger.warning("%s; give the call a `codec` that can convert the result", unfit)
+            self.note_unfit(str(unfit), _FIX_CODEC if self._codec else _cure(result))
             return None
 
     def decode(self, text: str) -> Any:
         """Return the result that an earlier call has stored."""
-        return self.restore(decode(text))
+        return self.restore(decode_typed(text))
 
     def own(self, text: str | None, result: object) -> Any:
         """Return the result as later callers get it, or else unchanged."""
         try:
-            return result if text is None else self.restore(json.loads(text))  # our own floats are exact
+            return result if text is None else self.restore(decode_typed(text, json.loads))  # our own floats are exact
         except Exception as error:
-            message = "%s: the work is done, and this call returns its result unchanged, since the `codec` failed: %s"
-            logger.warning(message, self._key, error)
+            self._note(
+                "the work is done, and this call returns its result unchanged, since the `codec` failed to read it "
+                f"back, as it may for a retry ({error!r}); {_FIX_CODEC}"
+            )
             return result
 
     def restore(self, value: object) -> Any:
         """Return the result that a JSON value stands for."""
         return self._codec[1](value) if self._codec else value
+
+    def note_unfit(self, problem: str, cure: str = "return less, as in `return order.id`") -> None:
+        """Log that the result is not stored, and keep that for `warn`."""
+        self._note(f"the work is done, but a repeated request gets no result, only `NoResult` ({problem}); {cure}")
+
+    def warn(self, work: Callable[[], object]) -> None:
+        """Issue the warning about the result, if any. Call it in the caller's task, which has the user's line."""
+        if self._warning:
+            warn_after_work(self._warning, work)
+
+    def _note(self, message: str) -> None:
+        if self._warning is None:  # the store reports a result without JSON again, but knows no cure
+            self._warning = message
+            logger.warning("%s: %s", self._key, message)
+
+
+def _cure(result: object) -> str:
+    """Return the line to write for a result that has no JSON."""
+    kind = type(result)
+    if hasattr(kind, "model_validate_json"):
+        return (
+            f'pass `codec=(lambda model: model.model_dump(mode="json", by_alias=True), {kind.__name__}.model_validate)`'
+        )
+    if dataclasses.is_dataclass(kind):
+        return f"pass `codec=(dataclasses.asdict, lambda fields: {kind.__name__}(**fields))`"
+    return 'return plain data, as in `return {"id": order.id}`, or convert it with `codec=(to_json, from_json)`'
 
 
 def _listed(result: object) -> object:

@@ -48,7 +48,8 @@ from fencepost._results import Results, finish, finish_async
 from fencepost._tables import SHARED
 from fencepost._tasks import left_by_gather, postponing_cancellation, until_ended, with_grace
 from fencepost._turns import Turn
-from fencepost._values import Codec, decode
+from fencepost._typed_strings import decode_typed
+from fencepost._values import Codec
 from fencepost.errors import Busy, Error, Invalid, NoResult, Unsupported, _with_status
 
 Result = TypeVar("Result")
@@ -140,7 +141,9 @@ class TransactionOnce:
                 await self._to_its_end(self._roll_back())
                 raise
         if answer == "ours":
-            return self._results.own(text, result)
+            result = self._results.own(text, result)
+            self._results.warn(work)
+            return result
         if answer == "repeated":
             return self._decode(stored)
         raise self._refusal(answer)
@@ -233,15 +236,14 @@ class TransactionOnce:
 
     def _encode(self, result: object) -> str | None:
         text = self._results.encode(result)
-        if text is not None and len(text.encode()) <= _MAX_RESULT_BYTES:
+        if text is None or len(text.encode()) <= _MAX_RESULT_BYTES:
             return text
-        problem = "is not JSON" if text is None else f"has more than {_MAX_RESULT_BYTES} bytes"
-        logger.warning("%s: the result %s, so a repeated request gets no result", self._key, problem)
+        self._results.note_unfit(f"it has more than {_MAX_RESULT_BYTES} bytes")
         return None
 
     def _decode(self, stored: Any) -> Any:
         try:
-            value = decode(bytes(stored).decode())
+            value = decode_typed(bytes(stored).decode())
         except ValueError as error:  # Rust's `patterns::requests` can store any bytes
             raise self._refusal("not_kept") from error
         return self._results.restore(value)
@@ -308,10 +310,12 @@ def without_loop(steps: Coroutine[Any, Any, Result]) -> Result:
     except StopIteration as end:
         return end.value  # type: ignore[no-any-return]
     except RuntimeError as error:
-        if isinstance(error.__cause__, StopIteration) and str(error) == "coroutine raised StopIteration":
-            raise error.__cause__ from None  # the work's own exception
-        raise
-    raise AssertionError("a blocking library awaits nothing")
+        if not (isinstance(error.__cause__, StopIteration) and str(error) == "coroutine raised StopIteration"):
+            raise
+        raised: BaseException = error.__cause__  # the work's own; raising it here would change its context
+    else:
+        raised = AssertionError("a blocking library awaits nothing")
+    raise raised
 
 
 def _seconds_to_keep(keep_for: Span | None) -> float | None:

@@ -5,9 +5,11 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Callable, Mapping, Sequence
+from datetime import date, time
 from decimal import Decimal
 from itertools import chain
 from typing import Any, Final, TypedDict, TypeVar, Union
+from uuid import UUID
 
 from fencepost._options import Span
 from fencepost.errors import Invalid
@@ -16,7 +18,7 @@ Result = TypeVar("Result")
 
 _SCALARS = {str, int, float, bool, type(None)}
 
-Plain = TypeVar("Plain", bound=Union[str, int, float, None])
+Plain = TypeVar("Plain", bound=Union[str, int, float, UUID, Decimal, date, time, None])
 """A result that comes back from JSON with its type."""
 
 Codec = tuple[Callable[[Result], object], Callable[[Any], Result]]
@@ -50,10 +52,10 @@ class AioOnceOptions(OnceOptions, total=False):
     shield: bool | None
 
 
-def encode(value: object, convert: Callable[[object], object] | None = None) -> str:
+def encode(value: object) -> str:
     """Return a value as compact JSON. Raise `Invalid` if it has none."""
     try:
-        text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"), default=convert)
+        text = json.dumps(value, allow_nan=False, ensure_ascii=False, separators=(",", ":"))
         text.encode()  # fails for half a surrogate pair
     except (TypeError, ValueError, RecursionError) as problem:
         raise Invalid(f"the value cannot be stored as JSON: {problem}") from None

@@ -374,7 +374,8 @@ class Locks(Jobs[Lock]):
         - `payload`: the request that the key stands for. A call with the same key and another payload raises
           `Invalid` with `key_reused` set.
         - `keep_for`: how long the store keeps the result, by default 24 hours.
-        - `codec`: two functions that convert the result to a JSON value and back, such as `(str, Decimal)`.
+        - `codec`: two functions that convert the result to a JSON value and back. JSON values, `UUID`, `Decimal`, dates
+          and times need none. If a result cannot be stored, you get a `ResultWarning`, and later calls `NoResult`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
         - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
@@ -398,8 +399,8 @@ class Locks(Jobs[Lock]):
         if not isinstance(begun, _native.Work):
             return call.results.decode(begun)
         if shield is False:
-            return call.outcome(await call.run_async(begun, work))
-        return call.outcome(await call.run_shielded(begun, work, outlives_caller=bool(shield)))
+            return call.outcome(await call.run_async(begun, work), work)
+        return call.outcome(await call.run_shielded(begun, work, outlives_caller=bool(shield)), work)
 
     def once_per(
         self,

@@ -124,6 +124,14 @@ class LockWarning(RuntimeWarning):
     """The program uses a lock in a way that is almost always a mistake."""
 
 
+class ResultWarning(RuntimeWarning):
+    """The result of `once` or `transaction_once` cannot be stored, so a retry gets `NoResult`.
+
+    The call never raises it, since that would undo or repeat finished work. If a filter makes it an error, that error
+    goes to `sys.unraisablehook`, where `pytest -W error` still fails the test.
+    """
+
+
 def _is_late_refusal(error: BaseException) -> bool:
     """Return whether a check has failed after the work had run."""
     return isinstance(error, Error) and error._is_after_work

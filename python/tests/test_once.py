@@ -19,7 +19,8 @@ from shops import Shop
 import fencepost
 from fencepost.testing import MemoryStore
 
-pytestmark = pytest.mark.quick
+# test_once_values.py checks the warning.
+pytestmark = [pytest.mark.quick, pytest.mark.filterwarnings("ignore::fencepost.ResultWarning")]
 
 Call = Callable[..., Any]
 

@@ -21,6 +21,8 @@ import fencepost.sqlalchemy
 from fencepost import sql
 from fencepost.testing import MemoryStore
 
+pytestmark = pytest.mark.filterwarnings("ignore::fencepost.ResultWarning")  # some cases return too much
+
 STATUSES = {409: "busy", 422: "other_payload", 410: "not_kept", 400: "invalid"}
 INVALID = {
     "inside its own work": "nested",

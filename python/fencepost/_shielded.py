@@ -48,7 +48,9 @@ def may_begin(client: _native.Client) -> bool:
 async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result], *, outlives_caller: bool) -> Result:
     """Await the work in a task of its own, which goes on if the caller is cancelled."""
     outside = _is_inside.set(True)
-    task = cast("asyncio.Task[Result]", (Caller() if outlives_caller else current_caller()).delegate(work))
+    exits = _Exits()
+    task = cast("asyncio.Task[Any]", (Caller() if outlives_caller else current_caller()).delegate(exits.catch(work)))
+    task.add_done_callback(lambda _: work.close())  # the task may be cancelled before it begins
     task.set_name(masked(f"once/{key}"))
     _is_inside.reset(outside)
     _running[task] = client
@@ -65,10 +67,33 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
         task.add_done_callback(functools.partial(_log_failure, key))
         _django_connections.return_to_pool_after(task)
         raise
+    finally:
+        exits.raise_in_caller()
     if task.cancelled() and task in _cancelled_by_close:
         message = "this program closes the store, and has cancelled the unfinished work"
         raise _with_status(503, Lost(message, lock=key, applied=None))
-    return task.result()
+    return cast("Result", task.result())
+
+
+class _Exits:
+    """Passes the work's `sys.exit` on to its caller. From a task, it would end the event loop past all handlers."""
+
+    _caught: BaseException | None = None
+    _is_caller_waiting = True
+
+    async def catch(self, work: Coroutine[Any, Any, object]) -> object:
+        try:
+            return await work
+        except (SystemExit, KeyboardInterrupt) as error:
+            if not self._is_caller_waiting:
+                raise
+            self._caught = error
+            return None
+
+    def raise_in_caller(self) -> None:
+        self._is_caller_waiting = False
+        if self._caught is not None:
+            raise self._caught
 
 
 def _cancel_unless_loop_ends(reference: ref[asyncio.Task[Any]], msg: object = None) -> bool:

@@ -162,6 +162,7 @@ def test_once_waits_without_a_limit_if_wait_is_none(redis_locks: fencepost.Locks
 
 
 @pytest.mark.parametrize("result", [object(), "\udcff", [{42: "paid"}]], ids=["object", "surrogate", "key"])
+@pytest.mark.filterwarnings("ignore::fencepost.ResultWarning")
 def test_a_result_that_cannot_be_kept_is_not_computed_twice(
     redis_locks: fencepost.Locks, caplog: pytest.LogCaptureFixture, result: object
 ) -> None:
@@ -252,6 +253,7 @@ def test_all_callers_of_once_get_the_result_that_is_kept() -> None:
 
 
 @pytest.mark.parametrize(("result", "payload"), [(object(), "same"), (1, "other")])
+@pytest.mark.filterwarnings("ignore::fencepost.ResultWarning")
 def test_once_reports_a_loss_if_the_first_result_cannot_be_read(result: object, payload: str) -> None:
     locks = fencepost.open(f"memory:unreadable-{payload}")
 

@@ -6,7 +6,8 @@ Stores keep hashes of the outcome, so a value that is accepted must never get an
 
 A Pydantic model counts as the request that it was parsed from: it has its aliases, and lacks the fields that were not
 set. Otherwise a generated default, or a field that a deployment adds, would make a retry look like another request.
-Rejected: the model's own JSON, in which a set has no stable order and all secrets look the same.
+Rejected: the model's own JSON, in which a set has no stable order, all secrets look the same, and excluded fields are
+missing.
 """
 
 from __future__ import annotations
@@ -87,11 +88,20 @@ def _plain(value: Any, of_bytes: Callable[[bytes], str], of_other: Callable[[Any
         return _plain(ordered, of_bytes, of_other)
     if isinstance(value, enum.Enum):
         return _plain(value.value, of_bytes, of_other)
-    if hasattr(type(value), "__pydantic_serializer__") and hasattr(value, "model_dump"):
-        return _plain(value.model_dump(by_alias=True, exclude_unset=True), of_bytes, _of_model)
+    if hasattr(type(value), "__pydantic_serializer__") and hasattr(type(value), "model_fields"):
+        return _plain(_request_of(value), of_bytes, _of_model)
     if dataclasses.is_dataclass(type(value)):
         return _plain({each.name: getattr(value, each.name) for each in dataclasses.fields(value)}, of_bytes, of_other)
     return _plain(of_other(value), of_bytes, of_other)
+
+
+def _request_of(model: Any) -> object:
+    """Return the fields that a Pydantic model was given."""
+    if model.__pydantic_root_model__:
+        return model.root
+    fields = type(model).model_fields
+    given = {fields[name].alias or name: getattr(model, name) for name in model.model_fields_set if name in fields}
+    return {**given, **(model.model_extra or {})}
 
 
 def _of_other(value: object) -> object:

@@ -74,7 +74,7 @@ class Results:
                 return encode_typed(self._codec[0](result), encode)
             return encode_typed(result, encode_exactly)
         except Exception as unfit:
-            self.note_unfit(str(unfit), _FIX_CODEC if self._codec else _cure(result))
+            self.note_unfit(str(unfit), _FIX_CODEC if self._codec else _fix_for(result))
             return None
 
     def decode(self, text: str) -> Any:
@@ -96,9 +96,9 @@ class Results:
         """Return the result that a JSON value stands for."""
         return self._codec[1](value) if self._codec else value
 
-    def note_unfit(self, problem: str, cure: str = "return less, as in `return order.id`") -> None:
+    def note_unfit(self, problem: str, fix: str = "return less, as in `return order.id`") -> None:
         """Log that the result is not stored, and keep that for `warn`."""
-        self._note(f"the work is done, but a repeated request gets no result, only `NoResult` ({problem}); {cure}")
+        self._note(f"the work is done, but a repeated request gets no result, only `NoResult` ({problem}); {fix}")
 
     def warn(self, work: Callable[[], object]) -> None:
         """Issue the warning about the result, if any. Call it in the caller's task, which has the user's line."""
@@ -106,12 +106,12 @@ class Results:
             warn_after_work(self._warning, work)
 
     def _note(self, message: str) -> None:
-        if self._warning is None:  # the store reports a result without JSON again, but knows no cure
+        if self._warning is None:  # the store reports a result without JSON again, but knows no fix
             self._warning = message
             logger.warning("%s: %s", self._key, message)
 
 
-def _cure(result: object) -> str:
+def _fix_for(result: object) -> str:
     """Return the line to write for a result that has no JSON."""
     kind = type(result)
     if hasattr(kind, "model_validate_json"):

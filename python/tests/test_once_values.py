@@ -169,10 +169,15 @@ class Cart(pydantic.BaseModel):
     lines: list[Line] = pydantic.Field(alias="cartLines")
     tags: set[str]
     size: Size
-    card: pydantic.SecretStr
+    card: pydantic.SecretStr = pydantic.Field(exclude=True)
     link: pydantic.HttpUrl
     until: datetime
     trace: UUID = pydantic.Field(default_factory=uuid4)
+
+    @pydantic.computed_field  # type: ignore[prop-decorator]
+    @property
+    def count(self) -> int:
+        return len(self.lines)
 
 
 class Receipt(pydantic.BaseModel):
@@ -199,6 +204,7 @@ def test_a_payload_matches_its_json(once: Call) -> None:
             [{"item": ID, "price": "1.50"}, "L", ["2026-07-01", "2026-07-02"]],
         ),
         (Cart.model_validate(REQUEST), REQUEST),
+        (pydantic.RootModel[list[int]]([1]), [1]),
     ]
     for number, (payload, same) in enumerate(pairs):
         assert once(f"k{number}", lambda: "first", payload=payload) == once(f"k{number}", pytest.fail, payload=same)

@@ -68,7 +68,7 @@ function warnOfGetters(value: object): void {
   if (names.length === 0) return;
   warn(
     `a stored result has only the own fields of ${nameOf(value)}, and leaves out its getters (${names.join(", ")}); ` +
-      "give the class the method toJSON() { return { ...this }; }, and add the getters that callers should see to it",
+      "give the class the method toJSON() { return { ...this }; }, and include any getters that callers need",
   );
 }
 

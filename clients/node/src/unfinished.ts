@@ -39,7 +39,7 @@ export function whatHasNotRun(value: unknown): string | undefined {
   if (isQuery(value))
     return "a query instead of running it; await each query, and add .execute() if your library needs that";
   const isEffect =
-    hasMethods<{ pipe(): unknown; toJSON(): unknown }>(value, "pipe", "toJSON") &&
+    hasPlainMethods<{ pipe(): unknown; toJSON(): unknown }>(value, "pipe", "toJSON") &&
     Object(value.toJSON())._id === "Effect";
   return isEffect ? "an Effect instead of running it; return Effect.runPromise(effect)" : undefined;
 }
@@ -50,16 +50,17 @@ function notRun(problem: string): FencepostError {
 
 /** Whether `value` is an Observable or a Subject. */
 export function isSubscribable(value: unknown): value is object {
-  return typeof value === "object" && hasMethods<Observable<unknown>>(value, "subscribe", "forEach");
+  return typeof value === "object" && hasPlainMethods<Observable<unknown>>(value, "subscribe", "forEach");
 }
 
 /** In RxJS 7, the result of `subject.pipe(…)` is a Subject too, but one with a `source`, which it has yet to run. */
 function isObservable<T>(value: T | Observable<T>): value is Observable<T> {
-  return isSubscribable(value) && (!hasMethods<Iterator<T>>(value, "next") || isSubscribable(Object(value).source));
+  if (!isSubscribable(value)) return false;
+  return !hasPlainMethods<Iterator<T>>(value, "next") || isSubscribable(Object(value).source);
 }
 
 /** A getter is no method, and is not called: the value may be the user's own, with a getter such as `next`. */
-function hasMethods<Shape>(value: unknown, ...names: (keyof Shape & string)[]): value is Shape {
+function hasPlainMethods<Shape>(value: unknown, ...names: (keyof Shape & string)[]): value is Shape {
   const object = Object(value);
   const { __lookupGetter__: getterOf } = Object(Object.prototype);
   return names.every((name) => !getterOf.call(object, name) && typeof object[name] === "function");
@@ -67,19 +68,19 @@ function hasMethods<Shape>(value: unknown, ...names: (keyof Shape & string)[]): 
 
 /** It also recognizes those that TypeScript and Babel emulate, but not a test's mock that has every method. */
 function isGenerator(value: object): boolean {
-  if (!hasMethods<Generator>(value, "next", "throw")) return false;
+  if (!hasPlainMethods<Generator>(value, "next", "throw")) return false;
   return (Object(value)[Symbol.asyncIterator] ?? value[Symbol.iterator])?.call(value) === value;
 }
 
 /** The builders of Kysely and TypeORM don't run when they are awaited, and no library's lazy query does in an array. */
 function isQuery(value: object): boolean {
-  if (hasMethods<PromiseLike<unknown>>(value, "then")) {
+  if (hasPlainMethods<PromiseLike<unknown>>(value, "then")) {
     return (
       "toSQL" in value || Object(value)[Symbol.toStringTag] === "PrismaPromise" || Object(value).executed === false
     );
   }
   return (
-    hasMethods<{ execute(): unknown }>(value, "execute") &&
+    hasPlainMethods<{ execute(): unknown }>(value, "execute") &&
     ("toOperationNode" in value || "getQueryAndParameters" in value)
   );
 }

@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// Without the parentheses, the `exit` of a keep-alive loop would skip the `|| true`.
-const EXCUSE_A_HELPER: &str = "write it as `( HELPER ) || true`, or `wait` for it after you kill it";
+const EXCUSE_A_HELPER: &str = "write it as `( HELPER ) || true` before any `&`, or `wait` for it after you kill it";
 
 /// What the supervisor knows of the processes that a command has left behind.
 pub(super) struct Leftovers {
@@ -57,9 +57,6 @@ impl Supervisor<'_> {
 
     /// Tells the user what the exit code does not. Shared daemons go unnamed, since they do none of the command's work.
     pub(super) fn mention(&self, failed_early: Option<Failed>, survivors: &Programs) {
-        if self.locked.global.quiet {
-            return;
-        }
         if let Some(failed) = failed_early {
             let job = self.locked.names.first().filter(|_| self.locked.role == Role::CronJob);
             let warning = format!(
@@ -68,7 +65,7 @@ impl Supervisor<'_> {
             );
             exit::log(Level::WARN, job.map(|name| name.as_str()), &warning);
         }
-        if survivors.have_daemon() {
+        if survivors.have_daemon() && !self.locked.global.quiet {
             let daemons = survivors.with_pids(Kind::Daemon);
             exit::say(&format!(
                 "these programs have detached, and live on without the lock: {daemons}; if they need it, run them in \

@@ -66,7 +66,7 @@ fn a_tick_or_a_period_is_not_repeated_but_raises_the_alarm() {
 #[test]
 fn work_that_fails_at_once_gets_a_warning() {
     for (call, last, has_warning) in
-        [("run", "exit 3", true), ("-q run", "exit 3", false), ("run", "kill -9 $me", false)]
+        [("run", "exit 3", true), ("-q run", "exit 3", true), ("run", "kill -9 $me", false)]
     {
         let world = World::new();
         // The guardian sleeps through the end of the script and of its work, so it cannot list the work first.

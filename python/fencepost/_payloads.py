@@ -96,12 +96,18 @@ def _plain(value: Any, of_bytes: Callable[[bytes], str], of_other: Callable[[Any
 
 
 def _request_of(model: Any) -> object:
-    """Return the fields that a Pydantic model was given."""
+    """Return the fields that a Pydantic model was given, or that have changed since."""
     if model.__pydantic_root_model__:
         return model.root
-    fields = type(model).model_fields
-    given = {fields[name].alias or name: getattr(model, name) for name in model.model_fields_set if name in fields}
-    return {**given, **(model.model_extra or {})}
+    given = dict(model.model_extra or {})
+    for name, field in type(model).model_fields.items():
+        value = getattr(model, name, None)
+        # A change in place, as by `append`, doesn't mark a field as set.
+        has_fixed_default = field.default_factory in (None, list, dict, set) and not field.is_required()
+        has_changed = has_fixed_default and value != field.get_default(call_default_factory=True)
+        if name in model.model_fields_set or has_changed:
+            given[field.alias or name] = value
+    return given
 
 
 def _of_other(value: object) -> object:

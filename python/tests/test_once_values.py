@@ -173,6 +173,7 @@ class Cart(pydantic.BaseModel):
     link: pydantic.HttpUrl
     until: datetime
     trace: UUID = pydantic.Field(default_factory=uuid4)
+    coupons: list[str] = []
 
     @pydantic.computed_field  # type: ignore[prop-decorator]
     @property
@@ -214,6 +215,11 @@ def test_a_payload_matches_its_json(once: Call) -> None:
     with pytest.raises(fencepost.Invalid, match="use a new key") as refusal:
         once("cart", pytest.fail, payload=Cart.model_validate({**REQUEST, "card": "4343"}))
     assert refusal.value.key_reused
+
+    changed = Cart.model_validate(REQUEST)
+    changed.coupons.append("first")
+    with pytest.raises(fencepost.Invalid, match="use a new key"):
+        once("cart", pytest.fail, payload=changed)
 
 
 @pytest.mark.quick

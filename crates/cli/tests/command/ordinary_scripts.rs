@@ -17,6 +17,7 @@ daemon() { setsid sleep 60 >&- 2>&- & echo $! >survivor; await_sleep; }
 export -f await pause"#;
 
 const KEEP_ALIVE: &str = r#"while true; do pause; kill -0 "$$" 2>&- || exit; done"#;
+const STRICT_KEEP_ALIVE: &str = r#"while true; do pause; kill -0 "$$" 2>&-; done"#;
 const WATCH_LOG: &str = "{ tail -f -s 0.05 --pid=$$ /dev/null; pause; } | grep ERROR";
 const TIME_OUT: &str = "{ pause; timeout 0.01 sleep 60; }";
 const WRITE_ON: &str = "trap '' PIPE; echo one; pause; echo two 2>&-";
@@ -79,6 +80,7 @@ fn scripts() -> Vec<Script> {
         differs("set -euo pipefail; seq 3 > >(cat; pause; exit 3)", &[Waits, FailsWith(3)]),
         // Helpers that fail because their script has ended.
         differs(&format!("{KEEP_ALIVE} & echo sent"), &[Waits, FailsForHelper(1, KEEP_ALIVE)]),
+        differs(&format!("set -e; {STRICT_KEEP_ALIVE} &"), &[Waits, FailsForHelper(1, STRICT_KEEP_ALIVE)]),
         differs(&format!("{WATCH_LOG} &"), &[Waits, FailsForHelper(1, WATCH_LOG)]),
         differs("(pause; kill $$ 2>&-) &", &[Waits, FailsForHelper(1, "(pause; kill $$ 2>&-)")]),
         differs("exec 2> >(grep -v noise); pause &", &[Waits, FailsForHelper(1, "grep -v noise")]),

@@ -18,8 +18,8 @@ use crate::{
     },
 };
 
-/// Without the parentheses, the `exit` of a keep-alive loop would skip the `|| true`.
-const EXCUSE_A_HELPER: &str = "write it as `( HELPER ) || true` before any `&`, or `wait` for it after you kill it";
+/// A plain `|| true` would be skipped by the `exit` of a keep-alive loop, and would turn off the `set -e` that ends another.
+const EXCUSE_A_HELPER: &str = r#"write it as `( trap "exit 0" EXIT; HELPER )`, or `wait` for it after you kill it"#;
 
 /// What the supervisor knows of the processes that a command has left behind.
 pub(super) struct Leftovers {

@@ -27,7 +27,10 @@ _FIX_CODEC = "in `codec=(to_json, from_json)`, the first function must return pl
 
 def finish(work: Callable[[], object], async_form: str) -> object:
     """Do the work in this thread, and return its result."""
-    result = _listed(work())
+    result = work()
+    if _hides_its_class(result):
+        return result
+    result = _listed(result)
     if isinstance(result, (asyncio.Future, concurrent.futures.Future)):
         _refuse_future(result, f"wait for its result in the work, or await `{async_form}` instead")
     elif inspect.isawaitable(result) or inspect.isasyncgen(result):
@@ -40,10 +43,12 @@ def finish(work: Callable[[], object], async_form: str) -> object:
 async def finish_async(work: Callable[[], object]) -> object:
     """Do the work in this task, and return its result."""
     result = work()  # a plain function has done its work by now, so it must not count as failed
-    while inspect.isawaitable(result):
+    while not _hides_its_class(result) and inspect.isawaitable(result):
         pending, result = result, await result
         if result is pending:  # a model of Tortoise ORM, for example, returns itself
             break
+    if _hides_its_class(result):
+        return result
     if inspect.isasyncgen(result):
         return [each async for each in result]
     if isinstance(result, concurrent.futures.Future):
@@ -121,6 +126,15 @@ def _fix_for(result: object) -> str:
     if dataclasses.is_dataclass(kind):
         return f"pass `codec=(dataclasses.asdict, lambda fields: {kind.__name__}(**fields))`"
     return 'return plain data, as in `return {"id": order.id}`, or convert it with `codec=(to_json, from_json)`'
+
+
+def _hides_its_class(result: object) -> bool:
+    """Return whether `isinstance` raises, as for a proxy without a target, which must not fail finished work."""
+    try:
+        result.__class__  # noqa: B018
+    except Exception:
+        return True
+    return False
 
 
 def _listed(result: object) -> object:

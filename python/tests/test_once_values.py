@@ -13,6 +13,7 @@ import subprocess
 import sys
 import urllib.request
 import warnings
+import weakref
 from collections.abc import Callable
 from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -265,6 +266,14 @@ def test_the_first_call_warns_of_a_result_that_it_cannot_store(once: Call, kind:
     (warning,) = warned
     assert warning.filename == __file__
     assert "once(" in Path(__file__).read_text().splitlines()[warning.lineno - 1]
+    with pytest.raises(fencepost.NoResult):
+        once("k", pytest.fail)
+
+
+def test_work_is_not_repeated_because_its_result_raises_when_we_look_at_it(once: Call) -> None:
+    dead = weakref.proxy(Line(UUID(ID), Decimal(1)))
+    with pytest.warns(fencepost.ResultWarning):
+        assert id(once("k", lambda: dead)) == id(dead)
     with pytest.raises(fencepost.NoResult):
         once("k", pytest.fail)
 

@@ -15,12 +15,21 @@ export interface Observable<T> {
 
 /** Returns the result of work that has returned `value`. An abort of the lease's signal stops an Observable. */
 export function finished<T>(value: T | Observable<T>, held?: unknown): T | Promise<T> {
-  if (isObservable(value)) return lastValue<T>(value, Object(held).signal).then((last) => finished(last));
+  if (probe(isObservable, value)) return lastValue(value as Observable<T>, Object(held).signal).then(finished<T>);
   for (const each of Array.isArray(value) ? value : [value]) {
-    const problem = whatHasNotRun(each);
+    const problem = probe(whatHasNotRun, each);
     if (problem) throw notRun(problem);
   }
-  return value;
+  return value as T;
+}
+
+/** A proxy can throw when we look at it, which must not make finished work count as failed. */
+function probe<Answer>(question: (value: unknown) => Answer, value: unknown): Answer | undefined {
+  try {
+    return question(value);
+  } catch {
+    return undefined;
+  }
 }
 
 /** A lock's work may return a function, but as a stored result, it can only be a call that somebody has forgotten. */

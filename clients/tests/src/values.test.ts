@@ -49,6 +49,12 @@ describe("values in Node", { timeout: 180_000 }, () => {
     }
   });
 
+  it("values: work is not repeated because its result throws when we look at it", async () => {
+    const strict = new Proxy({}, { get: (_, name) => (name === "then" ? undefined : assert.fail(String(name))) });
+    assert.ok((await locks.once<unknown>("strict", () => strict)) === strict);
+    await assert.rejects(locks.once("strict", String), { code: "not-kept" });
+  });
+
   it("values: what only one of results and payloads can hold is not kept, or is refused", async () => {
     class Task {
       run = () => {};

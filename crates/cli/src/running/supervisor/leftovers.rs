@@ -60,7 +60,7 @@ impl Supervisor<'_> {
         if let Some(failed) = failed_early {
             let job = self.locked.names.first().filter(|_| self.locked.role == Role::CronJob);
             let warning = format!(
-                "warning: background work failed just as the command ended: {failed}; the run still counts as a \
+                "warning: background work failed before fencepost waited for it: {failed}; the run still counts as a \
                  success, so check that work; if it is only a helper, {EXCUSE_A_HELPER}"
             );
             exit::log(Level::WARN, job.map(|name| name.as_str()), &warning);

@@ -77,7 +77,7 @@ fn work_that_fails_at_once_gets_a_warning() {
         assert!(ends_within(running.line_pid(), LONG));
         kill_process(running.guardian(), Signal::CONT).unwrap();
         let stderr = running.ended().with_code(0).stderr;
-        let warning = "warning: background work failed just as the command ended: bash exited with 3";
+        let warning = "warning: background work failed before fencepost waited for it: bash exited with 3";
         assert!(if has_warning { stderr.contains(warning) } else { stderr.is_empty() }, "{call}: {last}: {stderr}");
     }
 }

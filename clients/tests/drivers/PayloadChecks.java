@@ -76,7 +76,7 @@ final class PayloadChecks {
     private void expectTooLarge(Object payload) {
         FencepostException error = assertThrows(FencepostException.class, () -> fingerprintOf(payload));
         assertEquals(413, error.httpStatus().orElse(0));
-        assertTrue(error.getMessage().contains("a string or a byte[]"), error.getMessage());
+        assertTrue(error.getMessage().contains("with its hash"), error.getMessage());
     }
 
     private String fingerprintOf(Object payload) throws Exception {

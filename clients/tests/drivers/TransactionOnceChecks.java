@@ -108,7 +108,7 @@ final class TransactionOnceChecks {
             call(db, "a", NOW, insert(1));
             db.commit();
             Shop.send("CREATE FUNCTION write() RETURNS trigger LANGUAGE plpgsql "
-                    + "AS 'BEGIN INSERT INTO ledger VALUES (2); RETURN NULL; END'; "
+                    + "AS 'BEGIN INSERT INTO ledger (entry) VALUES (2); RETURN NULL; END'; "
                     + "CREATE TRIGGER write BEFORE INSERT ON fencepost_requests EXECUTE FUNCTION write()");
             call(db, "a", NOW, null);
             db.commit();
@@ -359,7 +359,7 @@ final class TransactionOnceChecks {
 
             wire.cutAt(0, null);
             placeOrder(db, entry);
-            assertEquals(requests - 1, wire.requests.get(), "a repeat");
+            assertEquals(4, wire.requests.get(), "a repeat has the insert, the look-up, the release and the commit");
         }
     }
 

@@ -114,7 +114,7 @@ def test_on_sqlite_it_works_only_in_a_test(tmp_path: Path, library: str) -> None
         transact(shop.url, library, lambda caller: caller.once("k", pytest.fail))
 
     # SQLite has no isolation levels, and divides by zero without an error.
-    of_postgres = ("before", "isolation", "1 / 0", "autocommit", "public.missing")
+    of_postgres = ("before", "isolation", "1 / 0", "autocommit", "public.missing", "bytea_output")
     cases = [case for case in TABLE["transaction_once"] if not any(word in str(case) for word in of_postgres)]
     assert len(cases) > 8
     for case in cases:

@@ -184,8 +184,8 @@ class TransactionOnce:
         """Return the answer, the stored result, and for a busy key, the advisory lock that we can wait for."""
         execute = self._transaction.execute
         if found := await execute(self._statement("look_up", self._key, self._fingerprint)):
-            answer, stored, _ = found[0]
-            return answer.decode() if isinstance(answer, bytes) else answer, stored, None  # bytes in SQL_ASCII
+            answer, stored = (text.decode() if isinstance(text, bytes) else text for text in found[0])  # for SQL_ASCII
+            return answer, bytes.fromhex(stored), None
         ((is_ours, lock),) = await execute(self._statement("replace", self._key, self._fingerprint, self._keep))
         return ("ours", None, None) if is_ours else ("busy", None, lock)
 
@@ -351,7 +351,10 @@ def _unsupported(dialect: str) -> Unsupported:
 
 @functools.lru_cache(64)
 def _text(name: str, table: str) -> str:
-    return (_FOR_TESTS.get(name) or SHARED[name]).replace("{table}", table)
+    text = _FOR_TESTS.get(name) or SHARED[name]
+    if name == "look_up":  # pg8000 cannot read bytes under every `bytea_output`
+        text = f"SELECT answer, pg_catalog.encode(result, 'hex') FROM ({text}) AS found"
+    return text.replace("{table}", table)
 
 
 # SQLite has one writer at a time, so it needs no lock. A row without a result belongs to work that is running.

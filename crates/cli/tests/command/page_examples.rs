@@ -44,6 +44,7 @@ const BANK: &str = "quotes examples/bank; python/tests/test_example_bank.py chec
 const RECIPES: &str = "the tests in page_examples/recipes.rs run it";
 const ONCE_TABLE: &str = "crates/fencepost/tests/client/transaction_once/table.rs runs these statements";
 const BEFORE_AND_AFTER: &str = "compares two fragments of the reader's program, on the upgrade page";
+const SCHEMA_TOOLS: &str = "scripts/testing/test-clients runs the commands of the schema tool with it";
 const CLIENTS: &str = "scripts/testing/test-clients compiles the examples for Node and Java";
 const TEMPORAL: &str = "needs Temporal; python/tests/test_temporal.py runs the examples";
 
@@ -134,6 +135,9 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("TABLE fencepost_requests SET SCHEMA", ONCE_TABLE),
     ("# before\n", BEFORE_AND_AFTER),
     ("// before\n", BEFORE_AND_AFTER),
+    ("defineConfig(", SCHEMA_TOOLS),
+    ("await createOnceTable(", SCHEMA_TOOLS),
+    ("schemaGenerator:", SCHEMA_TOOLS),
     ("option httpchk", "three_hosts.rs runs HAProxy with these lines"),
 ];
 

@@ -53,8 +53,9 @@ const LIBRARIES = {
   Kysely: (url, settings) => onKysely(new PostgresDialect({ pool: poolOf(url, settings) })),
   "Kysely on postgres.js": (url, settings) => onKyselyWith(sqlOf(url, settings)),
   Prisma(url, settings) {
-    // Prisma 6 never gives a connection back after a failed COMMIT or ROLLBACK.
-    const max = Prisma.prismaVersion.client.startsWith("6.") ? 1000 : settings.max;
+    // Prisma 6 never gives a connection back after a failed COMMIT or ROLLBACK, and its close waits for those.
+    const leaks = Prisma.prismaVersion.client.startsWith("6.");
+    const max = leaks ? 1000 : settings.max;
     const db = new PrismaClient({ adapter: new PrismaPg({ connectionString: url, ...settings, max }) });
     return {
       db,
@@ -63,7 +64,7 @@ const LIBRARIES = {
         return text.includes("fencepost_bypass") ? tx.$executeRawUnsafe(text).then(() => []) : tx.$queryRawUnsafe(text);
       },
       transaction: (body) => db.$transaction(body, { timeout: 60_000, maxWait: 60_000 }),
-      close: () => db.$disconnect(),
+      close: async () => (leaks ? void db.$disconnect() : await db.$disconnect()),
     };
   },
   Knex(url, { max, ...settings }) {

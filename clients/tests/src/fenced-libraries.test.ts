@@ -20,6 +20,7 @@ const CHECKS = {
   earlyEnds,
   oneLease,
   tenants,
+  forgottenStatements,
   cutConnections,
 };
 
@@ -195,6 +196,15 @@ async function tenants(test: TestContext, name: LibraryName, { url, pool, locks 
   );
   assert.deepEqual(rows, [{ north: 4, south: 400 }]);
   await transaction((tx) => transactionLock(lockable(tx), ["a", "b"]));
+}
+
+/** Behind a pooler, a session can lack what the driver has prepared, and postgres.js 3 prepares even its COMMIT. */
+async function forgottenStatements(test: TestContext, name: LibraryName, { url, locks, total }: Shop): Promise<void> {
+  const { db, send } = await connect(test, name, url, { max: 1 });
+  const before = await total();
+  for (let call = 0; call < 2; call++)
+    await locks.fenced(db, ORDER, (tx) => send(tx, ADD_ONE).then(() => send(tx, "DEALLOCATE ALL")));
+  assert.equal(await total(), before + 2);
 }
 
 /** Wherever the connection breaks, the database agrees with the outcome, and the next call works. */

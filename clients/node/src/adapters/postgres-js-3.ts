@@ -14,6 +14,7 @@ import { failure } from "../errors.js";
 /** A statement. All that come from one `sql` have the same `handler`, which passes them to the connection. */
 export interface Query extends Promise<unknown> {
   readonly strings: string[];
+  readonly options: { prepare?: boolean };
   /** It is set once the statement is sent. */
   readonly state: unknown;
   handler(query: Query): void;
@@ -65,7 +66,7 @@ export async function guardTransaction(probe: Probe): Promise<Guard> {
     throw failure("invalid", `${problem}; set max_pipeline to 1 or more, or use postgres.js 4`);
   }
 
-  const ended = new Guard({ execute() {} });
+  const ended = new Guard({ execute() {} }); // this connection is reserved for nothing, so the guard refuses everything
   ended.adopt(first);
   return ended;
 }
@@ -116,6 +117,8 @@ export class Guard {
   /** A statement behind the last one would commit by itself. */
   noteSent(query: Query): void {
     if (!this.#reservation.release && ENDING.test(query.strings[0] ?? "")) {
+      // If a pooler's session lacks the prepared COMMIT, the library repeats it, and takes the rollback for a success.
+      query.options.prepare = false;
       this.#unsettled.delete(query);
       this.#end(transactionHasEnded);
     }

@@ -169,8 +169,12 @@ async fn it_shares_its_keys_with_hosts_of_0_3_0() {
         begin.bind(key).bind(None::<Vec<u8>>).bind(60.0).fetch_one(db).await.unwrap()
     };
     let (mut old, mut new) = (pool.begin().await.unwrap(), pool.begin().await.unwrap());
+    new.execute("SET LOCAL lock_timeout = '10 s'").await.unwrap(); // so that a wait for the row fails rather than hangs
     assert_eq!(old_host(&mut old, "old").await, "ours");
-    assert_matches!(order(pool.clone(), transaction_once("old")).await, Err(Error::Refused(Refusal::InProgress)));
+    assert_matches!(
+        transaction_once("old").run(&mut new, async |db| insert(db).await).await,
+        Err(Error::Refused(Refusal::InProgress))
+    );
 
     transaction_once("new").keep_for(Duration::MAX).run(&mut new, async |db| insert(db).await).await.unwrap();
     assert_eq!(old_host(&mut old, "new").await, "busy");

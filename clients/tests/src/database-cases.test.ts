@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { describe, it, type TestContext } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Fencepost, fenceTable } from "fencepost";
 import pg from "pg";
 import {
@@ -89,6 +90,10 @@ async function runCases(
 }
 
 async function rowsRead(other: pg.Client): Promise<number> {
+  // A pool's `end` returns before its sessions have ended, and ending one of those makes its client throw. So only the
+  // sessions that are still there after ten seconds get ended, such as those that Prisma 6 has lost.
+  const sessions = CASES.end_sessions.replace(/pg_terminate_backend\(.*?\)/, "pid");
+  for (let polls = 0; polls < 200 && (await other.query(sessions)).rowCount; polls++) await sleep(50);
   await other.query(CASES.end_sessions);
   return Number(Object.values((await other.query(CASES.rows_read)).rows[0])[0]);
 }

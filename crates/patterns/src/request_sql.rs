@@ -18,9 +18,9 @@
 //! **The key's row is inserted before the work.** A read-only transaction then shows before anything has happened, and work
 //! that commits by itself commits its key too. Rejected: one insert after the work, which saves a row version.
 //!
-//! **The insert comes before the read.** Most keys are new, and a read would take a predicate lock at `SERIALIZABLE`, through which
-//! neighbouring keys fail each other. Rejected: one statement for steps 1 to 3, which saves a repeat one request, but takes
-//! the server longer to plan than the rest of the transaction takes to run.
+//! **The insert comes before the read.** Most keys are new, and a read would take a predicate lock at `SERIALIZABLE`,
+//! through which neighbouring keys fail each other. Rejected: one statement for steps 1 to 3, which saves a repeat one
+//! request, but takes the server longer to plan than the rest of the transaction takes to run.
 //!
 //! **The clients carry the statements,** so there are no functions to refresh after an upgrade.
 

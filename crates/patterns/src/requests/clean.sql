@@ -4,8 +4,8 @@
 -- batches could thus wait for each other, so only one transaction at a time deletes. The limit is a hundred times what its
 -- own calls add between two runs, so that it keeps up with as many batches as a server has connections by default.
 --
--- It waits for no row, and catches every error, including that of statement_timeout, so that it cannot fail the caller's
--- transaction.
+-- It waits for no row, and catches the errors of its block, including that of statement_timeout. A timeout can also strike
+-- just outside the block, so send it inside a savepoint.
 DO $$
 DECLARE
     deadline pg_catalog.timestamptz := pg_catalog.clock_timestamp() OPERATOR(pg_catalog.+) interval '50 ms';

@@ -1,14 +1,15 @@
 import { hostname } from "node:os";
-import type { Extras } from "./acquire.js";
-import { Endpoint } from "./endpoint.js";
 import { FencepostError, failure, type Holder, warn } from "./errors.js";
-import { FencedCall, type FencedOptions, type FencedWork } from "./fenced.js";
-import type { FencedRow, LeasedRow } from "./fenced-row.js";
-import type { Jsonified } from "./jsonified.js";
-import { type Leadership, type Lease, type RenewedLease, type Run, SHARED_LEASES } from "./lease.js";
-import { Leasing } from "./leasing.js";
-import type { Database } from "./libraries.js";
-import { runOnce } from "./once.js";
+import { repeat } from "./jobs/repeat.js";
+import { runOnSchedule } from "./jobs/schedule.js";
+import { Suspicions } from "./jobs/suspicions.js";
+import type { Jsonified } from "./json/jsonified.js";
+import type { Extras } from "./lease/acquire.js";
+import { type Leadership, type Lease, type RenewedLease, type Run, SHARED_LEASES } from "./lease/lease.js";
+import { Leasing } from "./lease/leasing.js";
+import { describeLocks, parseParts, type Several, SeveralLeases, sortedNames } from "./lease/several.js";
+import type { Part } from "./lease/watchdog-group.js";
+import { runOnce } from "./once/once.js";
 import type {
   CampaignOptions,
   ClientOptions,
@@ -20,18 +21,17 @@ import type {
   SeveralOptions,
 } from "./options.js";
 import { optionsOf, settingsOf } from "./options.js";
-import { holderOf, type Party } from "./problems.js";
-import { repeat } from "./repeat.js";
-import { runOnSchedule } from "./schedule.js";
-import { type Service, serviceAt } from "./service.js";
-import { describeLocks, parseParts, type Several, SeveralLeases, sortedNames } from "./several.js";
-import { privateService } from "./sharing.js";
-import { pause, RETRY_MS, Stopwatch } from "./stopwatch.js";
-import { Suspicions } from "./suspicions.js";
+import type { Database } from "./postgres/adapters/libraries.js";
+import { FencedCall, type FencedOptions, type FencedWork } from "./postgres/fenced/call.js";
+import type { FencedRow, LeasedRow } from "./postgres/fenced/rows.js";
+import { pause, RETRY_MS, Stopwatch } from "./runtime/stopwatch.js";
+import { Endpoint } from "./service/endpoint.js";
+import { holderOf, type Party } from "./service/problems.js";
+import { type Service, serviceAt } from "./service/service.js";
+import { privateService } from "./service/sharing.js";
+import { type Reply, Transport } from "./service/transport.js";
 import { type Testing, testingOf } from "./testing.js";
-import { type Reply, Transport } from "./transport.js";
-import type { Part } from "./watchdog-group.js";
-import { type OnlyWork, optionsAndWork, refuseWork, type Work } from "./work.js";
+import { type OnlyWork, optionsAndWork, refuseWork, type Work } from "./work/work.js";
 
 /** The service may take several locks one by one, and each can need a few round trips to a distant store. */
 const EXTRA_MS_FOR_EACH_LOCK = 250;

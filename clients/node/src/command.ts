@@ -6,7 +6,7 @@
 
 import { accessSync, constants } from "node:fs";
 import { messageOf } from "./errors.js";
-import { packagedProgram } from "./program.js";
+import { packagedProgram } from "./service/program.js";
 
 try {
   const program = packagedProgram();

@@ -1,7 +1,3 @@
-export type { DatabaseAdapter, SendStatement } from "./adapter.js";
-export type { DrizzleTransaction } from "./adapters/drizzle.js";
-export type { KyselyTransaction } from "./adapters/kysely.js";
-export type { PgConnection } from "./adapters/pg.js";
 export { Fencepost, type Leader } from "./client.js";
 export {
   AccessDeniedError,
@@ -14,13 +10,10 @@ export {
   StaleError,
   UnavailableError,
 } from "./errors.js";
-export type { FencedOptions, FencedWork } from "./fenced.js";
-export type { FencedRow, LeasedRow } from "./fenced-row.js";
-export type { Jsonified, NotStored } from "./jsonified.js";
-export type { Leadership, Lease, Run } from "./lease.js";
-export type { Database, OpenTransaction, TransactionOf } from "./libraries.js";
+export type { Jsonified, NotStored } from "./json/jsonified.js";
+export type { Leadership, Lease, Run } from "./lease/lease.js";
+export type { Several } from "./lease/several.js";
 export { metrics } from "./metrics.js";
-export { createOnceTable, type OnceTableOptions } from "./once-table.js";
 export type {
   AcquireOptions,
   CampaignOptions,
@@ -32,6 +25,15 @@ export type {
   ScheduleOptions,
   SeveralOptions,
 } from "./options.js";
+export type { DatabaseAdapter, SendStatement } from "./postgres/adapters/adapter.js";
+export type { DrizzleTransaction } from "./postgres/adapters/drizzle.js";
+export type { KyselyTransaction } from "./postgres/adapters/kysely.js";
+export type { Database, OpenTransaction, TransactionOf } from "./postgres/adapters/libraries.js";
+export type { PgConnection } from "./postgres/adapters/pg.js";
+export type { FencedOptions, FencedWork } from "./postgres/fenced/call.js";
+export type { FencedRow, LeasedRow } from "./postgres/fenced/rows.js";
+export { createOnceTable, type OnceTableOptions } from "./postgres/once/table.js";
+export { type TransactionOnceOptions, transactionOnce } from "./postgres/once/transaction-once.js";
 export {
   type FenceTableOptions,
   fenceTable,
@@ -39,10 +41,8 @@ export {
   migrate,
   type TableOptions,
   unfenceTable,
-} from "./schema.js";
-export type { Several } from "./several.js";
+} from "./postgres/schema.js";
+export { type TransactionLockOptions, transactionLock } from "./postgres/transaction-lock.js";
 export type { Testing } from "./testing.js";
-export { type TransactionLockOptions, transactionLock } from "./transaction-lock.js";
-export { type TransactionOnceOptions, transactionOnce } from "./transaction-once.js";
-export type { Observable } from "./unfinished.js";
-export type { Returned, Work } from "./work.js";
+export type { Observable } from "./work/unfinished.js";
+export type { Returned, Work } from "./work/work.js";

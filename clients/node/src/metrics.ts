@@ -1,7 +1,7 @@
-import type { Meter, Sample } from "./meter.js";
-import type { Service } from "./service.js";
-import { openServices } from "./sharing.js";
-import { Transport } from "./transport.js";
+import type { Meter, Sample } from "./service/meter.js";
+import type { Service } from "./service/service.js";
+import { openServices } from "./service/sharing.js";
+import { Transport } from "./service/transport.js";
 
 /** Half of Prometheus's default timeout, so that it gets the client's own series while the service hangs. */
 const TIMEOUT_MS = 5000;

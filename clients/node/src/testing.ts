@@ -1,9 +1,9 @@
 import { setTimeout } from "node:timers/promises";
 import { failure } from "./errors.js";
 import { toSpan } from "./options.js";
-import type { Service } from "./service.js";
-import type { StoreClock } from "./store-clock.js";
-import type { Transport } from "./transport.js";
+import type { Service } from "./service/service.js";
+import type { StoreClock } from "./service/store-clock.js";
+import type { Transport } from "./service/transport.js";
 
 /** A test may keep a run from ending on purpose, so `advance` waits for it only this long. */
 const MAX_RUN_MS = 5000;

@@ -69,7 +69,7 @@ for (const language of Object.keys(LANGUAGES) as Language[]) {
 }
 
 const NODE_FUNCTIONS = {
-  retry: ["retry", "decideRetry"],
+  retry: ["lease/retry", "decideRetry"],
   mask: ["masking", "masked"],
 } as const;
 

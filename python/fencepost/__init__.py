@@ -14,13 +14,13 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from fencepost import _native, aio
-from fencepost._calls import run
-from fencepost._decorators import current_lease
-from fencepost._metrics import MetricEvent, metrics, on_metric
-from fencepost._options import Span
-from fencepost._process import opens
-from fencepost._scheduled import Tick, current_tick
-from fencepost._values import EMPTY
+from fencepost._jobs.scheduled import Tick, current_tick
+from fencepost._locking.decorators import current_lease
+from fencepost._once.json_values import EMPTY
+from fencepost._runtime.metrics import MetricEvent, metrics, on_metric
+from fencepost._runtime.native_calls import run
+from fencepost._runtime.options import Span
+from fencepost._runtime.process import opens
 from fencepost.errors import (
     Busy,
     CommitUnknown,

@@ -2,7 +2,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Literal, final
 
-from fencepost._options import Options, Span
+from fencepost._runtime.options import Options, Span
 
 _Password = str | Callable[[], str] | None
 

@@ -13,22 +13,24 @@ from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, 
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
-from fencepost import _celery, _native, _shielded
-from fencepost._aio_jobs import Jobs, until_lost
-from fencepost._atomic_blocks import hear_from_sync_caller
-from fencepost._callers import current_caller, running
-from fencepost._calls import run_async as run
-from fencepost._decorators import NameFrom, Naming, check_arguments, is_success
-from fencepost._holds import entering_frames, is_generator
-from fencepost._leases import BaseLease, BaseLock, logging_errors
-from fencepost._once import Once
-from fencepost._options import Span, options
-from fencepost._process import opens
-from fencepost._requests import BaseElection
-from fencepost._resuming import AsyncResuming
-from fencepost._stopping import Stopper
-from fencepost._tasks import until_ended
-from fencepost._values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
+from fencepost import _native
+from fencepost._checks.atomic_blocks import hear_from_sync_caller
+from fencepost._checks.deadlocks import entering_frames, is_generator
+from fencepost._jobs import celery_retries
+from fencepost._jobs.with_asyncio import Jobs, until_lost
+from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
+from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
+from fencepost._locking.lock_requests import BaseElection
+from fencepost._locking.stopping import Stopper
+from fencepost._once import shielded_work
+from fencepost._once.claimed_keys import Once
+from fencepost._once.json_values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
+from fencepost._runtime.callers import current_caller, running
+from fencepost._runtime.native_calls import run_async as run
+from fencepost._runtime.options import Span, options
+from fencepost._runtime.process import opens
+from fencepost._runtime.resuming import AsyncResuming
+from fencepost._runtime.tasks import until_ended
 from fencepost.errors import Busy, Error, Lost, _is_late_refusal
 from fencepost.states import Leader, LockState
 
@@ -435,30 +437,30 @@ class Locks(Jobs[Lock]):
                 try:
                     lease = await self.lock(title, wait=0, in_transaction=in_transaction, check_manually=True)._take()
                 except Busy:
-                    if _celery.is_undone(title):
+                    if celery_retries.is_undone(title):
                         raise
                     naming.check_skip()
                     return None
                 async with lease:
                     turn = await _turn(lease, _native.once_per(self._client, title, period))
                     # A Celery retry needs no turn if its own failed attempt has used up the period.
-                    if turn is None and (retry_failed or not _celery.is_undone(title)):
+                    if turn is None and (retry_failed or not celery_retries.is_undone(title)):
                         naming.check_skip()
                         return None
-                    _celery.note_begun(title)
+                    celery_retries.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
                     try:
                         result = await until_lost(lease, functools.partial(function, *args, **given))
                     except BaseException as error:
                         if _is_late_refusal(error):
-                            _celery.note_done(title)
+                            celery_retries.note_done(title)
                         elif turn and retry_failed and not is_success(error):
                             with logging_errors():
                                 await run(turn.give_back())
                         if recording:
                             await run(recording.finish(succeeded=is_success(error)))
                         raise
-                    _celery.note_done(title)
+                    celery_retries.note_done(title)
                     if recording:
                         await run(recording.finish(succeeded=True))
                     return result
@@ -535,7 +537,7 @@ class Locks(Jobs[Lock]):
         what is still running. Meanwhile, a call that would begin the work of `once` raises `Unavailable`. If you cancel
         `close`, it stops waiting but still closes the client.
         """
-        await _shielded.close(self._client, _native.seconds(stop_timeout))
+        await shielded_work.close(self._client, _native.seconds(stop_timeout))
 
 
 async def open(

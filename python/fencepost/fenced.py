@@ -10,8 +10,8 @@ import os
 from typing import Any
 
 from fencepost import _native
-from fencepost._calls import run
-from fencepost._leases import BaseLease
+from fencepost._locking.leases import BaseLease
+from fencepost._runtime.native_calls import run
 from fencepost.errors import Invalid, Stale
 
 # Lua's stack holds 8,000 values.

@@ -20,12 +20,12 @@ import filelock
 from filelock import Timeout
 
 import fencepost
-from fencepost._callers import current_caller
-from fencepost._holds import holds_of
-from fencepost._leases import logger
-from fencepost._options import Deadline
+from fencepost._checks.deadlocks import holds_of
+from fencepost._locking.leases import logger
+from fencepost._locking.lock_requests import valid_name
 from fencepost._os import user_id
-from fencepost._requests import valid_name
+from fencepost._runtime.callers import current_caller
+from fencepost._runtime.options import Deadline
 
 __all__ = ["FileLock", "Timeout"]
 

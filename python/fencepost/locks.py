@@ -14,20 +14,30 @@ from collections.abc import Callable, Generator, Iterator, Mapping
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
-from fencepost import _celery, _native, _shielded, aio
-from fencepost._callers import current_caller, running
-from fencepost._calls import run
-from fencepost._decorators import NameFrom, Naming, OncePer, check_arguments, finished, is_success, working_under
-from fencepost._holds import entering_frames
-from fencepost._jobs import Jobs
-from fencepost._leases import BaseLease, BaseLock, logging_errors
-from fencepost._once import Once
-from fencepost._options import Span, options
-from fencepost._requests import BaseElection
-from fencepost._resuming import Resuming
-from fencepost._values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
-from fencepost._warnings import warn_of_blocked_loop
-from fencepost._web_requests import is_held_by_blocking_dependency
+from fencepost import _native, aio
+from fencepost._checks.deadlocks import entering_frames
+from fencepost._checks.web_requests import is_held_by_blocking_dependency
+from fencepost._jobs import celery_retries
+from fencepost._jobs.with_threads import Jobs
+from fencepost._locking.decorators import (
+    NameFrom,
+    Naming,
+    OncePer,
+    check_arguments,
+    finished,
+    is_success,
+    working_under,
+)
+from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
+from fencepost._locking.lock_requests import BaseElection
+from fencepost._once import shielded_work
+from fencepost._once.claimed_keys import Once
+from fencepost._once.json_values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
+from fencepost._runtime.callers import current_caller, running
+from fencepost._runtime.native_calls import run
+from fencepost._runtime.options import Span, options
+from fencepost._runtime.resuming import Resuming
+from fencepost._runtime.user_warnings import warn_of_blocked_loop
 from fencepost.errors import Busy, Error, Invalid, Lost, _is_late_refusal
 from fencepost.states import Leader, LockState
 
@@ -396,31 +406,31 @@ class Locks(Jobs[Lock]):
                 try:
                     lease = self.lock(title, wait=0, in_transaction=in_transaction)._take()
                 except Busy:
-                    if _celery.is_undone(title):
+                    if celery_retries.is_undone(title):
                         raise
                     naming.check_skip()
                     return None
                 with lease:
                     turn = _turn(lease, _native.once_per(self._client, title, period))
                     # A Celery retry needs no turn if its own failed attempt has used up the period.
-                    if turn is None and (retry_failed or not _celery.is_undone(title)):
+                    if turn is None and (retry_failed or not celery_retries.is_undone(title)):
                         naming.check_skip()
                         return None
-                    _celery.note_begun(title)
+                    celery_retries.note_begun(title)
                     recording = lease._native.record_run(period) if naming.is_fixed else None
                     try:
                         with working_under(lease):
                             result = finished(function, function(*args, **given))
                     except BaseException as error:
                         if _is_late_refusal(error):
-                            _celery.note_done(title)
+                            celery_retries.note_done(title)
                         elif turn and retry_failed and not is_success(error):
                             with logging_errors():
                                 run(turn.give_back())
                         if recording:
                             run(recording.finish(succeeded=is_success(error)))
                         raise
-                    _celery.note_done(title)
+                    celery_retries.note_done(title)
                     if recording:
                         run(recording.finish(succeeded=True))
                     return result
@@ -501,5 +511,5 @@ class Locks(Jobs[Lock]):
 
         This cannot wait for the work of `aio.once`, so await `locks.aio.close()` if you use that.
         """
-        _shielded.warn_of_unfinished(self._client)
+        shielded_work.warn_of_unfinished(self._client)
         run(self._client.close())

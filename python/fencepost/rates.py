@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Any
 
 from fencepost import _native
-from fencepost._calls import run
-from fencepost._options import Span
+from fencepost._runtime.native_calls import run
+from fencepost._runtime.options import Span
 from fencepost.errors import Invalid
 
 _IDLE = 0  # libpq's status of a connection outside a transaction

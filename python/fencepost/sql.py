@@ -8,18 +8,18 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, Union, overload
 
 from fencepost import _native
-from fencepost._advisory import Request
-from fencepost._blocks import Block, Leases
-from fencepost._connections import Connected, Rows
-from fencepost._driver_transactions import DriverTransaction
-from fencepost._drivers import dialect_of, is_async, is_idle, is_psycopg
-from fencepost._options import Span
-from fencepost._outcomes import holding
-from fencepost._overlaps import taking_turn
-from fencepost._tables import is_mysql, note_error, open_transaction
-from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
-from fencepost._transaction_once import Options as OnceOptions
-from fencepost._values import Codec, Plain
+from fencepost._once.json_values import Codec, Plain
+from fencepost._runtime.options import Span
+from fencepost._sql.advisory_locks import Request
+from fencepost._sql.driver_connections import Connected, Rows
+from fencepost._sql.driver_savepoints import DriverTransaction
+from fencepost._sql.drivers import dialect_of, is_async, is_idle, is_psycopg
+from fencepost._sql.fenced_blocks import Block, Leases
+from fencepost._sql.fenced_outcomes import holding
+from fencepost._sql.fenced_overlaps import taking_turn
+from fencepost._sql.once_steps import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
+from fencepost._sql.once_steps import Options as OnceOptions
+from fencepost._sql.strict_tables import is_mysql, note_error, open_transaction
 from fencepost.errors import Invalid, Unsupported
 
 if TYPE_CHECKING:

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 import fencepost
-from fencepost import _native, _transactions
-from fencepost._blocks import Block
-from fencepost._calls import run
-from fencepost._options import Span
+from fencepost import _native
+from fencepost._checks import open_transactions
+from fencepost._runtime.native_calls import run
+from fencepost._runtime.options import Span
+from fencepost._sql.fenced_blocks import Block
 
 
 class MemoryStore:
@@ -27,13 +28,13 @@ class MemoryStore:
     def __enter__(self) -> MemoryStore:
         _native.begin_sandbox(MemoryStore._fences_above)
         Block.highest_fence = MemoryStore._fences_above
-        _transactions.is_in_test = True
+        open_transactions.is_in_test = True
         self.locks = fencepost.open("memory:testing")
         return self
 
     def __exit__(self, *_: object) -> None:
         MemoryStore._fences_above = Block.highest_fence
-        _transactions.is_in_test = False
+        open_transactions.is_in_test = False
         run(_native.end_sandbox())
 
     def end_lease(self, name: str) -> None:

@@ -21,7 +21,7 @@ from typing import Any, NoReturn
 import django
 
 import fencepost
-from fencepost._codes import has_code
+from fencepost._sql.error_codes import has_code
 
 django.setup()
 

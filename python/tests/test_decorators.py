@@ -14,7 +14,7 @@ from test_schedules import DAILY
 from typing_extensions import assert_type
 
 import fencepost
-from fencepost._decorators import OncePer
+from fencepost._locking.decorators import OncePer
 from fencepost.testing import MemoryStore
 
 
@@ -216,8 +216,8 @@ def test_l2_work_stops_before_max_hold_frees_its_lock(
     fencepost_store: MemoryStore, monkeypatch: pytest.MonkeyPatch, way: str
 ) -> None:
     # Only the margin is wider than usual, so that a slow machine cannot use it up.
-    monkeypatch.setattr("fencepost._leases._STOPPING_SHARE", 0.99)
-    monkeypatch.setattr("fencepost._leases._MAX_STOPPING_TIME", 60)
+    monkeypatch.setattr("fencepost._locking.leases._STOPPING_SHARE", 0.99)
+    monkeypatch.setattr("fencepost._locking.leases._MAX_STOPPING_TIME", 60)
     locks = fencepost_store.locks.aio
     holders: list[fencepost.Holder] = []
 

@@ -24,7 +24,9 @@ from writers import LIBRARIES, Writer, overtake
 import fencepost
 import fencepost.django
 import fencepost.sqlalchemy
-from fencepost import _overlaps, _turns, sql
+from fencepost import sql
+from fencepost._runtime import turns
+from fencepost._sql import fenced_overlaps
 from fencepost.testing import MemoryStore
 
 pytest_plugins = ["shops"]
@@ -61,7 +63,7 @@ async def add_async(shop: Shop, lease: Any) -> None:
 
 
 def is_waiting() -> bool:
-    return any(len(queue) > 1 for queue in _turns.Turn._queues.copy().values())
+    return any(len(queue) > 1 for queue in turns.Turn._queues.copy().values())
 
 
 @on_both
@@ -91,7 +93,7 @@ def test_threads_and_tasks_under_one_lease_lose_no_update(shop: Shop, fencepost_
     with fencepost_store.locks.lock("a") as lease, ThreadPoolExecutor(len(ways)) as threads:
         for call in [threads.submit(way) for way in ways]:
             call.result()
-    assert (shop.total(), _turns.Turn._queues) == (12, {})
+    assert (shop.total(), turns.Turn._queues) == (12, {})
 
 
 @on_postgres
@@ -155,13 +157,13 @@ def test_a_task_that_a_block_starts_takes_its_turn_or_is_refused(
 ) -> None:
     async def main() -> None:
         async with fencepost_store.locks.aio.lock("a") as lease:
-            monkeypatch.setattr(_overlaps, "_PATIENCE", 600)
+            monkeypatch.setattr(fenced_overlaps, "_PATIENCE", 600)
             async with adding(shop, lease):
                 later = asyncio.ensure_future(add_async(shop, lease))
                 await asyncio.to_thread(until, is_waiting)
             await later
 
-            monkeypatch.setattr(_overlaps, "_PATIENCE", 0.01)
+            monkeypatch.setattr(fenced_overlaps, "_PATIENCE", 0.01)
             async with adding(shop, lease):
                 with pytest.raises(fencepost.Invalid, match="inside another"):
                     await add_async(shop, lease)

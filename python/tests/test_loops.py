@@ -157,7 +157,7 @@ def test_the_record_of_work_that_returned_after_a_stop(
 def test_a_cancellation_lets_a_run_finish_that_nobody_would_repeat(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, attempts: int
 ) -> None:
-    monkeypatch.setattr("fencepost._aio_jobs._WARN_AFTER", 0)
+    monkeypatch.setattr("fencepost._jobs.with_asyncio._WARN_AFTER", 0)
     url = f"file:{tmp_path}"
 
     async def main() -> None:

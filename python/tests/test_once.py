@@ -272,7 +272,7 @@ async def abandoned(locks: fencepost.Locks, key: str, **options: Any) -> asyncio
 def test_work_that_is_cut_off_logs_the_cure(
     locks: fencepost.Locks, options: dict[str, bool], advice: str, caplog: pytest.LogCaptureFixture
 ) -> None:
-    with mock.patch("fencepost._shielded._TIME_AT_END_OF_LOOP", 0.01):
+    with mock.patch("fencepost._once.shielded_work._TIME_AT_END_OF_LOOP", 0.01):
         assert asyncio.run(abandoned(locks, "a", **options)).cancelled()
     assert advice in caplog.text
     assert locks.once("a", lambda: "second") == "second"
@@ -344,7 +344,7 @@ def test_closing_waits_for_begun_work_with_its_steps_and_begins_no_other(
 def test_the_caller_gets_a_loss_if_cancelled_work_outlasts_the_close(
     locks: fencepost.Locks, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencepost._shielded._TIME_TO_CANCEL", 0)
+    monkeypatch.setattr("fencepost._once.shielded_work._TIME_TO_CANCEL", 0)
 
     async def main() -> None:
         begun, closed = asyncio.Event(), asyncio.Event()

@@ -33,7 +33,7 @@ from typing_extensions import assert_type
 
 import fencepost
 from fencepost import sql
-from fencepost._payloads import fingerprint
+from fencepost._once.payloads import fingerprint
 from fencepost.testing import MemoryStore
 
 Call = Callable[..., Any]

@@ -14,7 +14,7 @@ from conftest import Servers
 from typing_extensions import assert_type
 
 import fencepost
-from fencepost import _values
+from fencepost._once import json_values
 
 
 def test_a_leader_is_seen_by_all_who_watch(locks: fencepost.Locks) -> None:
@@ -138,7 +138,7 @@ def test_once_keeps_digits_and_takes_a_value_as_its_payload(locks: fencepost.Loc
     with pytest.raises(fencepost.Invalid, match="another request"):
         locks.once("value", dict, payload={"a": 1, "b": [3]})
     assert [locks.once("text", lambda: 1, payload="é"), locks.once("text", lambda: 2, payload="é".encode())] == [1, 1]
-    assert str(_values.decode("[1.234567890123456789]")[0]) == "1.234567890123456789"
+    assert str(json_values.decode("[1.234567890123456789]")[0]) == "1.234567890123456789"
 
 
 def test_failed_work_leaves_its_key_free(redis_locks: fencepost.Locks) -> None:

@@ -16,7 +16,7 @@ import pytest
 from conftest import python, until
 
 import fencepost
-from fencepost._scheduled import Scheduled
+from fencepost._jobs.scheduled import Scheduled
 from fencepost.testing import MemoryStore
 
 DAILY = f"0 {(datetime.now(timezone.utc) + timedelta(hours=12)).hour} * * *"

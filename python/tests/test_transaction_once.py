@@ -35,7 +35,7 @@ import fencepost
 import fencepost.django
 import fencepost.sqlalchemy
 from fencepost import _native, sql
-from fencepost._payloads import bytes_or_json, fingerprint
+from fencepost._once.payloads import bytes_or_json, fingerprint
 from fencepost.django.management.commands import flush
 from fencepost.testing import MemoryStore
 
@@ -105,7 +105,7 @@ def test_gathered_calls_take_turns(bank: str, other: Any, library: str) -> None:
 def test_the_other_steps_of_a_failed_gather_leave_no_writes(
     bank: str, other: Any, library: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencepost._transaction_once._GATHER_SECONDS", 1, raising=False)
+    monkeypatch.setattr("fencepost._sql.once_steps._GATHER_SECONDS", 1, raising=False)
 
     async def main() -> None:
         async with async_transaction(bank, library) as (once, execute):

@@ -25,7 +25,7 @@ from test_database_cases import bank as bank
 
 import fencepost
 from fencepost import sql
-from fencepost._tasks import with_grace
+from fencepost._runtime.tasks import with_grace
 
 SEED = int(os.environ.get("FENCEPOST_SEED", "0"))
 SEQUENCES = 6
@@ -52,7 +52,7 @@ def observer(bank: str) -> Iterator[Any]:
 def test_a_transaction_commits_exactly_the_acknowledged_work(
     bank: str, observer: Any, library: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencepost._transaction_once._STATEMENT_SECONDS", 60, raising=False)  # for a busy machine
+    monkeypatch.setattr("fencepost._sql.once_steps._STATEMENT_SECONDS", 60, raising=False)  # for a busy machine
     for seed in range(SEED, SEED + SEQUENCES):
         print(f"FENCEPOST_SEED={seed}")
         observer.execute(f"DELETE FROM written; DELETE FROM {KEYS}")

@@ -86,7 +86,7 @@ def test_nothing_begins_inside_atomic_unless_it_protects_no_rows(fencepost_store
 def test_nothing_begins_below_async_to_sync_inside_atomic(
     fencepost_store: MemoryStore, form: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencepost._atomic_blocks._SECONDS_TO_ANSWER", 60)
+    monkeypatch.setattr("fencepost._checks.atomic_blocks._SECONDS_TO_ANSWER", 60)
     runs: list[int] = []
 
     async def work() -> None:

@@ -7,9 +7,9 @@ from typing import Any
 
 from django.db.models.expressions import Col
 
-from fencepost._keys import Keys, by_keys, touch_all
-from fencepost._postgres_steps import Found, as_texts, entries_of
-from fencepost._tables import Database, Mode
+from fencepost._sql.postgres_steps import Found, as_texts, entries_of
+from fencepost._sql.row_keys import Keys, by_keys, touch_all
+from fencepost._sql.strict_tables import Database, Mode
 
 
 class Connected(Database):

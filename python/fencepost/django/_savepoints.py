@@ -10,9 +10,9 @@ from typing import Any
 
 from django.db import transaction
 
-from fencepost import _drivers
-from fencepost._advisory import Request, Statement
-from fencepost._once_transactions import (
+from fencepost._sql import drivers
+from fencepost._sql.advisory_locks import Request, Statement
+from fencepost._sql.once_savepoints import (
     PlainTransaction,
     Rows,
     aborted_work,
@@ -42,9 +42,9 @@ class Atomic(PlainTransaction):
         driver = self._connection.connection
         prepares_each_text = getattr(driver, "prepare_threshold", None) == 0
         self._takes_scripts = self.dialect == "postgresql" and not (
-            prepares_each_text or _drivers.is_in_pipeline(driver)
+            prepares_each_text or drivers.is_in_pipeline(driver)
         )
-        self._shows_all_results = self._takes_scripts and _drivers.shows_all_results(driver)
+        self._shows_all_results = self._takes_scripts and drivers.shows_all_results(driver)
         self._earlier_hooks = len(self._connection.run_on_commit)
         block = transaction.atomic(self._connection.alias, savepoint=False)
         block.__enter__()
@@ -86,5 +86,5 @@ class Atomic(PlainTransaction):
                 for sql, values in statements:
                     cursor.execute(with_markers(sql, "%s"), values)
             if self._shows_all_results:
-                return _drivers.last_rows(cursor)
+                return drivers.last_rows(cursor)
             return cursor.fetchall() if cursor.description else ()

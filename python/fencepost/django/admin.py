@@ -16,7 +16,7 @@ from django.db import router, transaction
 from django.http import HttpResponseRedirect
 
 import fencepost
-from fencepost._options import Span
+from fencepost._runtime.options import Span
 from fencepost.django._forms import merging
 from fencepost.django.transactions import bypass, fenced
 

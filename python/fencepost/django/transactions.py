@@ -9,15 +9,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, router, transaction
 
-from fencepost._advisory import Request, outside_transaction
-from fencepost._blocks import Block, Leases
-from fencepost._options import Span
-from fencepost._outcomes import holding
-from fencepost._overlaps import taking_turn
-from fencepost._tables import failed_transaction, note_error, open_transaction, related_rows
-from fencepost._transaction_once import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
-from fencepost._transaction_once import Options as OnceOptions
-from fencepost._values import Codec, Plain
+from fencepost._once.json_values import Codec, Plain
+from fencepost._runtime.options import Span
+from fencepost._sql.advisory_locks import Request, outside_transaction
+from fencepost._sql.fenced_blocks import Block, Leases
+from fencepost._sql.fenced_outcomes import holding
+from fencepost._sql.fenced_overlaps import taking_turn
+from fencepost._sql.once_steps import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
+from fencepost._sql.once_steps import Options as OnceOptions
+from fencepost._sql.strict_tables import failed_transaction, note_error, open_transaction, related_rows
 from fencepost.django._rows import Connected, loads_related_rows
 from fencepost.django._savepoints import Atomic
 from fencepost.errors import Invalid

@@ -7,7 +7,7 @@ from typing import Any
 from django.core.management.commands import flush
 from django.db import connections
 
-from fencepost._transaction_once import DEFAULT_TABLE
+from fencepost._sql.once_steps import DEFAULT_TABLE
 from fencepost.django import bypass
 
 # The first part of the names of the triggers and tables that belong to each fenced table.

@@ -1,0 +1,1 @@
+"""Jobs that run on a schedule, or while this process leads."""

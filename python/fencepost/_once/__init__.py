@@ -1,0 +1,1 @@
+"""Idempotency keys: their payloads, their work and their results."""

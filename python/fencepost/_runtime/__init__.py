@@ -1,0 +1,1 @@
+"""Threads, greenlets, tasks, forks and calls to the native part. The other packages build on this one."""

@@ -1,0 +1,129 @@
+"""Tracks the locks of each thread, greenlet or task."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import sys
+import threading
+from collections import Counter
+from collections.abc import Awaitable, Iterator, Sequence
+from types import FrameType
+from typing import Any, Literal, NamedTuple, TypeVar
+from weakref import WeakKeyDictionary, ref
+
+from fencepost import _native
+from fencepost._runtime import scoped_sessions
+
+Result = TypeVar("Result")
+
+# The modules whose frames run a job on a pooled thread.
+_POOLS = {"anyio._backends._asyncio", "asgiref.current_thread_executor", "concurrent.futures.thread"}
+
+
+class Share(NamedTuple):
+    """How a request holds its lock."""
+
+    mode: Literal["exclusive", "reentrant", "shared", "permits"]
+    permits: int = 0
+    limit: int = 0
+
+    @property
+    def is_for_one(self) -> bool:
+        """Whether no other client can hold the lock at the same time."""
+        return self.mode != "shared" and self.limit <= 1
+
+    def is_blocked_by(self, held: Sequence[Share]) -> bool:
+        """Return whether a request for this share has to wait until one of the `held` shares is released."""
+        if any(share.mode != self.mode or share.mode == "exclusive" for share in held):
+            return True
+        return self.permits <= self.limit < self.permits + sum(share.permits for share in held)
+
+
+EXCLUSIVE = Share("exclusive")
+
+
+class Caller:
+    """A thread, greenlet or task. It does not keep its leases alive."""
+
+    def __init__(self) -> None:
+        self.holds: dict[str, list[ref[Any]]] = {}
+        self.shares: dict[str, Counter[Share]] = {}
+        """How many of those holds have each share, so that the check for deadlocks need not visit every reader."""
+        self._owners: WeakKeyDictionary[_native.Client, _native.Reentrant] | None = None
+
+    def reentrant(self, client: _native.Client) -> _native.Reentrant:
+        """Return the owner of this caller's re-entrant locks."""
+        if self._owners is None:
+            self._owners = WeakKeyDictionary()
+        return self._owners.setdefault(client, _native.Reentrant())
+
+    def delegate(self, work: Awaitable[Result]) -> asyncio.Future[Result]:
+        """Start the work in a task that counts as this caller. The caller must do nothing else until it ends."""
+        if not asyncio.iscoroutine(work):
+            return asyncio.ensure_future(work)
+        task = asyncio.ensure_future(self._adopt(work))
+        task.add_done_callback(lambda _: work.close())  # the task may be cancelled before it begins
+        return task
+
+    async def _adopt(self, work: Awaitable[Result]) -> Result:
+        _callers[running()] = self
+        return await scoped_sessions.closing(work)
+
+
+_callers: WeakKeyDictionary[object, Caller] = WeakKeyDictionary()
+
+
+def current_caller() -> Caller:
+    """Return the caller whose code runs now."""
+    key = running()
+    return _callers.get(key) or _callers.setdefault(key, Caller())
+
+
+def is_current(runner: object) -> bool:
+    """Return whether a result of `running` is what runs now, or a task that waits for it as its delegate."""
+    return runner is running() or (runner in _callers and _callers[runner] is current_caller())
+
+
+def callers_of_this_loop() -> set[Caller]:
+    """Return the callers whose tasks cannot run while the running task blocks."""
+    tasks = asyncio.all_tasks() if isinstance(running(), asyncio.Task) else ()
+    return {caller for task in tasks if (caller := _callers.get(task))}
+
+
+def has_ended(runner: Any) -> bool:
+    """Return whether a result of `running` or `pool_job` is over."""
+    if asyncio.isfuture(runner) or isinstance(runner, concurrent.futures.Future):
+        return runner.done()
+    return not runner.is_alive() if isinstance(runner, threading.Thread) else bool(runner.dead)
+
+
+def running() -> object:
+    """Return the task that runs now, or else the greenlet or thread."""
+    loop = asyncio._get_running_loop()
+    if task := loop and asyncio.current_task(loop):
+        return task
+    current_greenlet = getattr(sys.modules.get("greenlet"), "getcurrent", None)
+    # A thread's main greenlet counts as the thread, so importing `greenlet` does not change the caller.
+    if current_greenlet and current_greenlet().parent is not None:
+        return current_greenlet()
+    return threading.current_thread()
+
+
+def pool_job() -> Any:
+    """Return the future of the call that this thread runs for a pool, or None. The thread itself outlives the call."""
+    if not isinstance(running(), threading.Thread):
+        return None
+    for frame in stack(sys._getframe()):
+        if frame.f_globals.get("__name__") in _POOLS:
+            job = frame.f_locals.get("future") or getattr(frame.f_locals.get("self"), "future", None)
+            if job is not None:
+                return job
+    return None
+
+
+def stack(frame: FrameType | None) -> Iterator[FrameType]:
+    """Yield the frame and its callers."""
+    while frame:
+        yield frame
+        frame = frame.f_back

@@ -1,0 +1,1 @@
+"""The steps of `fenced`, `transaction_lock` and `transaction_once`, whichever library sends the statements."""

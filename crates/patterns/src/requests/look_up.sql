@@ -12,7 +12,7 @@
 --
 -- The third column is a note for `reserve.sql`.
 --
--- Two details make the server use the primary key. A key that a client has written as `convert_from(…)` has the collation
+-- Two details make the server use the primary key. A key that a client has written as `convert_from(...)` has the collation
 -- "C", which the index lacks, so we give it the one that a parameter has. And for a table that is still empty, the server
 -- would choose a scan, which a prepared statement keeps while the table grows. So we ask for the first row in the order
 -- of the key, and join a row that the planner takes for a thousand, which makes the scan's sort look expensive.

@@ -42,7 +42,7 @@ WHERE NOT (pg_catalog.has_schema_privilege(id, 'CREATE') AND pg_catalog.has_sche
 UNION ALL
 -- strict_owners.sql refuses such functions for a new table. A table that is strict already has to get its refresh.
 SELECT DISTINCT pg_catalog.format('the functions of fenced transactions in the schema %s belong to the role %s, which could '
-    'change what its writers run; have an administrator give them to %s with `ALTER FUNCTION … OWNER TO`',
+    'change what its writers run; have an administrator give them to %s with `ALTER FUNCTION ... OWNER TO`',
     id::pg_catalog.regnamespace, proowner::pg_catalog.regrole, nspowner::pg_catalog.regrole)
 FROM (
 {schemas}) AS schemas (id)

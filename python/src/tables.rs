@@ -99,6 +99,7 @@ pub(crate) fn fence_setting(is_advance: bool, leases: Vec<(String, i64)>) -> Str
 pub(crate) fn shared_statements() -> BTreeMap<&'static str, String> {
     let statements = [
         ("advance_rows", postgres::ADVANCE_ROWS),
+        ("advance_again", postgres::ADVANCE_AGAIN),
         ("begin_work", postgres::BEGIN_WORK),
         ("check_rows", postgres::CHECK_ROWS),
         ("declare", postgres::DECLARE),

@@ -1,12 +1,29 @@
 // Generated from the SQL files in crates/patterns/src, which explain the statements. Run ./fix after a change.
 // biome-ignore-all format: generated
 
+export const ADVANCE_AGAIN =
+  "SELECT {schema}fencepost_advance_rows(CASE WHEN allowed_ms OPERATOR(pg_catalog.=) 0 THEN call " +
+  "WHEN ((waited_ms OPERATOR(pg_catalog.+) wait_ms) OPERATOR(pg_catalog.>=) allowed_ms) IS NOT TRUE" +
+  " THEN call WHEN pg_catalog.set_config('lock_timeout', greatest(least(wait_ms, allowed_ms), " +
+  "1)::pg_catalog.text, true) IS NOT NULL THEN pg_catalog.jsonb_delete(call::pg_catalog.jsonb, " +
+  "'wait_ms'::pg_catalog.text)::pg_catalog.text END) AS advanced FROM CAST($1 AS pg_catalog.text) " +
+  "AS call, LATERAL ( SELECT pg_catalog.jsonb_object_field_text(call::pg_catalog.jsonb, " +
+  "'wait_ms')::bigint AS wait_ms, pg_catalog.jsonb_object_field_text(call::pg_catalog.jsonb, " +
+  "'waited_ms')::bigint AS waited_ms, (pg_catalog.date_part('epoch', " +
+  "pg_catalog.current_setting('lock_timeout')::interval) OPERATOR(pg_catalog.*) 1000::float)::int " +
+  "AS allowed_ms ) AS attempt";
 export const ADVANCE_ROWS =
   "SELECT {schema}fencepost_advance_rows(CAST($1 AS pg_catalog.text)) AS advanced";
 export const BEGIN_WORK =
-  "SELECT {schema}fencepost_begin_work(CAST($1 AS pg_catalog.text)) AS transaction";
+  "SELECT {schema}fencepost_begin_work(CAST($1 AS pg_catalog.text)) AS transaction WHERE CASE WHEN " +
+  "pg_catalog.current_setting('client_connection_check_interval', true) OPERATOR(pg_catalog.=) '0' " +
+  "AND pg_catalog.strpos(pg_catalog.version(), 'linux') OPERATOR(pg_catalog.>) 0 THEN " +
+  "pg_catalog.set_config('client_connection_check_interval', '499', true) IS NOT NULL ELSE true END";
 export const CHECK_ROWS =
-  "SELECT {schema}fencepost_check_rows(CAST($1 AS pg_catalog.text)) AS doubts";
+  "SELECT doubts FROM {schema}fencepost_check_rows(CAST($1 AS pg_catalog.text)) AS doubts WHERE " +
+  "CASE WHEN pg_catalog.current_setting('client_connection_check_interval', true) " +
+  "OPERATOR(pg_catalog.=) '499ms' THEN pg_catalog.set_config('client_connection_check_interval', " +
+  "'0', true) IS NOT NULL ELSE true END";
 export const LOCK_ANSWER =
   "SELECT CASE WHEN pg_catalog.current_setting('fencepost.keys', true) OPERATOR(pg_catalog.=) $1 " +
   "THEN pg_catalog.current_setting('fencepost.answer') WHEN " +

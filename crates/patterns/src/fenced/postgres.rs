@@ -21,6 +21,8 @@ pub struct Statement(&'static str);
 
 /// Gives the named rows their fences.
 pub const ADVANCE_ROWS: Statement = Statement(include_str!("postgres/advance_rows.sql"));
+/// Repeats the advance after it has met a locked row, within the user's `lock_timeout`.
+pub const ADVANCE_AGAIN: Statement = Statement(include_str!("postgres/advance_again.sql"));
 /// Declares the leases of the work, and guards its commit.
 pub const BEGIN_WORK: Statement = Statement(include_str!("postgres/begin_work.sql"));
 /// Checks the named rows, and lets the work commit.

@@ -364,6 +364,8 @@ async fn the_shared_statements_run_nothing_of_anothers() {
     let call = async |statement: &str, argument: &str| -> Option<String> {
         client.query_one(&statement.replace("{schema}", ""), &[&argument]).await.unwrap().get(0)
     };
+    client.batch_execute("SET LOCAL lock_timeout = '1min'").await.unwrap();
+    call(shared!("advance_again"), &given.replacen('{', r#"{"waited_ms": 1,"#, 1)).await;
     let advanced = call(shared!("advance_rows"), given).await.unwrap();
     call(shared!("begin_work"), &advanced).await;
     assert_eq!(call(shared!("check_rows"), &advanced).await, None);

@@ -22,8 +22,8 @@ import java.util.StringJoiner;
  * Gives each JSON value the text that crates/fencepost/src/once/json/canonical.rs gives it. Databases keep digests of
  * this text, so it must never change. Gson writes straight into it, because a tree takes many times the memory.
  */
-final class CanonicalJson extends JsonWriter {
-    static final Comparator<String> BY_BYTES =
+public final class CanonicalJson extends JsonWriter {
+    public static final Comparator<String> BY_BYTES =
             Comparator.comparing(text -> text.getBytes(UTF_8), Arrays::compareUnsigned);
 
     private final long limit;
@@ -37,7 +37,7 @@ final class CanonicalJson extends JsonWriter {
     private String loneString;
 
     /** Ends the writing as soon as the value has exceeded the limit. */
-    static final class TooLarge extends RuntimeException {
+    public static final class TooLarge extends RuntimeException {
         private static final long serialVersionUID = 1L;
     }
 
@@ -52,24 +52,26 @@ final class CanonicalJson extends JsonWriter {
 
     private record SetItems(String name, int size, List<String> texts) implements Container {}
 
-    CanonicalJson(long limit) {
+    /** Throws {@link TooLarge} as soon as the text exceeds {@code limit} bytes. */
+    public CanonicalJson(long limit) {
         super(Writer.nullWriter());
         this.limit = limit;
     }
 
-    static String of(JsonElement json) {
+    /** Returns the canonical text of a tree. */
+    public static String of(JsonElement json) {
         CanonicalJson writer = new CanonicalJson(Long.MAX_VALUE);
         GsonResults.DEFAULT.toJson(json, writer);
         return writer.loneString == null ? writer.text : quote(writer.loneString);
     }
 
     /** Returns the whole value if that is a string, which is neither quoted nor limited. Otherwise it returns null. */
-    String loneString() {
+    public String loneString() {
         return loneString;
     }
 
     /** Returns the text of any other value. */
-    String text() {
+    public String text() {
         return text;
     }
 

@@ -13,7 +13,7 @@ final class EntityManagers {
     private EntityManagers() {}
 
     /** Keeps a second-level cache from answering reads. {@code resource} is that of the work's transaction. */
-    static void bypassCache(Spring spring, Object resource, List<FencedRow> rows) {
+    static void bypassCache(Spring spring, Object resource, List<String> tables) {
         if (!isHolder(resource)) {
             return;
         }
@@ -23,14 +23,14 @@ final class EntityManagers {
                     .getField("BYPASS").get(null);
             Object entities = spring.call(HOLDER, resource, "getEntityManager");
             for (String prefix : List.of("javax", "jakarta")) { // Hibernate 6 reads the older name first
-                Spring.call(api, entities, "setProperty", prefix + ".persistence.cache.retrieveMode", bypass);
+                spring.call(api, entities, "setProperty", prefix + ".persistence.cache.retrieveMode", bypass);
             }
             Object provider = get(entities, "getDelegate");
             if (provider.getClass().getName().startsWith("org.eclipse.persistence.")) {
-                invalidateTables(get(provider, "getDatabaseSession"), rows);
+                invalidateTables(spring, get(provider, "getDatabaseSession"), tables);
             }
         } catch (ReflectiveOperationException error) {
-            throw Spring.unusable(error);
+            throw spring.unusable(error);
         }
     }
 
@@ -46,19 +46,20 @@ final class EntityManagers {
                     release(get(spring.call(HOLDER, resource, "getEntityManager"), "getDelegate"));
                 }
             } catch (ReflectiveOperationException | RuntimeException error) {
-                Log.warn("fenced cannot release the connection of an open EntityManager, so it needs a second one; "
-                        + "set spring.jpa.open-in-view=false, or the pool can run out", error);
+                spring.client.warn("fenced cannot release the connection of an open EntityManager, so it needs a "
+                        + "second one; set spring.jpa.open-in-view=false, or the pool can run out", error);
             }
         }
     }
 
     /** EclipseLink ignores the bypass for {@code getReference} and for relationships. */
-    private static void invalidateTables(Object session, List<FencedRow> rows) throws ReflectiveOperationException {
-        List<String> tables = rows.stream().map(row -> plainName(row.table)).distinct().toList();
+    private static void invalidateTables(Spring spring, Object session, List<String> names)
+            throws ReflectiveOperationException {
+        List<String> tables = names.stream().map(EntityManagers::plainName).distinct().toList();
         Object cache = get(session, "getIdentityMapAccessor");
         for (Object entity : ((Map<?, ?>) get(session, "getDescriptors")).values()) {
             if (((List<?>) get(entity, "getTableNames")).stream().anyMatch(name -> tables.contains(plainName(name)))) {
-                Spring.call(cache.getClass(), cache, "invalidateClass", get(entity, "getJavaClass"));
+                spring.call(cache.getClass(), cache, "invalidateClass", get(entity, "getJavaClass"));
             }
         }
     }

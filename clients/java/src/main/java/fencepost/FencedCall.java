@@ -18,13 +18,13 @@ final class FencedCall {
     private static final int CONFLICT_RETRIES = 4;
     /**
      * How long one attempt waits for a locked row. The first always does, since the last holder may just be committing.
-     * Longer attempts would use up the timeout of Spring's transaction, and overlook a loss.
+     * Longer attempts would use up the timeout of a framework's transaction, and overlook a loss.
      */
     private static final long ATTEMPT_MS = 1000;
 
     private final DataSource pool;
-    /** Null without Spring. */
-    private final SpringTransactions spring;
+    /** Null without a framework. */
+    private final Framework.Manager manager;
     private final List<FencedRow> rows;
     private final Options options;
     private final FencedErrors errors;
@@ -32,7 +32,7 @@ final class FencedCall {
     private HeldLocks held;
     private FencedSteps steps;
 
-    FencedCall(DataSource pool, SpringTransactions spring, List<FencedRow> rows, Options options) {
+    FencedCall(DataSource pool, Framework.Manager manager, List<FencedRow> rows, Options options) {
         if (rows.stream().map(row -> row.lock).distinct().limit(Several.MAX_NAMES + 1).count() > Several.MAX_NAMES) {
             throw new InvalidRequestException("the rows have more than " + Several.MAX_NAMES + " locks; split the "
                     + "call, or let one lock cover several rows");
@@ -49,8 +49,8 @@ final class FencedCall {
             throw new InvalidRequestException("fenced takes no lock when it gets a lease, so pass ttl, maxHold and "
                     + "onLoss to the call that takes that lease");
         }
-        this.pool = spring == null ? pool : spring.pool;
-        this.spring = spring;
+        this.pool = manager == null ? pool : manager.pool();
+        this.manager = manager;
         this.rows = List.copyOf(rows);
         this.options = options;
         this.errors = new FencedErrors(this.rows, options.lease() == null);
@@ -58,8 +58,8 @@ final class FencedCall {
 
     <T, E extends Exception> T run(Fencepost client, FencedWork<T, E> work)
             throws E, SQLException, InterruptedException {
-        if (spring != null) {
-            spring.prepareThread();
+        if (manager != null) {
+            prepareThread();
         }
         Several own = options.lease() == null ? takeLocks(client) : null;
         held = own == null ? options.lease() : own.held();
@@ -74,6 +74,18 @@ final class FencedCall {
             if (own != null) {
                 own.end(); // after a commit, the database has checked the rows, so a loss since then has done no harm
             }
+        }
+    }
+
+    /** Refuses a transaction on this pool, and frees the thread's connections, which the lock's holder may need. */
+    private void prepareThread() throws SQLException {
+        if (manager.isInTransaction()) {
+            throw JdbcTransaction.insideTransaction();
+        }
+        manager.releaseConnections();
+        // A DataSource that shares a connection can hand out a transaction that the framework would end unknowingly.
+        if (!manager.hasConnection()) {
+            JdbcTransaction.begin(pool).close();
         }
     }
 
@@ -92,7 +104,7 @@ final class FencedCall {
         try (Transaction transaction = beginWhenFree(turn); turn) {
             Connection connection = transaction.connection();
             WorkConnection guarded = new WorkConnection(connection, steps);
-            transaction.bypassCache(rows);
+            transaction.bypassCache(rows.stream().map(row -> row.table).distinct().toList());
             checkLease();
             if (Thread.interrupted()) {
                 throw new InterruptedException();
@@ -159,7 +171,7 @@ final class FencedCall {
     }
 
     private Transaction newTransaction() throws SQLException {
-        return spring == null ? JdbcTransaction.begin(pool) : spring.begin();
+        return manager == null ? JdbcTransaction.begin(pool) : manager.begin();
     }
 
     private void checkRows(Connection connection) throws SQLException {

@@ -64,7 +64,7 @@ final class FencedSteps {
                 READ_COMMITTED, withCall(Sql.ADVANCE_ROWS), "COMMIT", "BEGIN", withCall(Sql.BEGIN_WORK));
         List<Object> values = values();
         values.addAll(values());
-        advanced = Jdbc.queryInterruptibly(connection, script, values).get("advanced");
+        advanced = InterruptibleQuery.run(connection, script, values).get("advanced");
     }
 
     /** Commits the connection's transaction. No work has run yet, so that outcome is never reported as unknown. */
@@ -74,7 +74,7 @@ final class FencedSteps {
             Jdbc.query(connection, READ_COMMITTED, List.of());
         }
         setUp(connection);
-        advanced = Jdbc.queryInterruptibly(connection, withCall(Sql.ADVANCE_ROWS), values()).get("advanced");
+        advanced = InterruptibleQuery.run(connection, withCall(Sql.ADVANCE_ROWS), values()).get("advanced");
         connection.commit();
     }
 

@@ -106,13 +106,13 @@ public final class Fencepost implements AutoCloseable {
      */
     public <T, E extends Exception> T fenced(DataSource pool, List<FencedRow> rows, Options options,
             FencedWork<T, E> work) throws E, SQLException, InterruptedException {
-        return new FencedCall(pool, SpringTransactions.forPool(pool), rows, options).run(this, work);
+        return new FencedCall(pool, Frameworks.get().managerOf(pool), rows, options).run(this, work);
     }
 
     /** Like the form for a {@code DataSource}, in a transaction of Spring's manager, which JPA needs. */
     public <T, E extends Exception> T fenced(SpringTransactions spring, List<FencedRow> rows, Options options,
             FencedWork<T, E> work) throws E, SQLException, InterruptedException {
-        return new FencedCall(spring.pool, spring, rows, options).run(this, work);
+        return new FencedCall(spring.manager.pool(), spring.manager, rows, options).run(this, work);
     }
 
     /**
@@ -350,7 +350,7 @@ public final class Fencepost implements AutoCloseable {
         }
     }
 
-    /** Like {@link #lock}, for a caller that checks Spring's transaction itself. */
+    /** Like {@link #lock}, for a caller that checks the open transaction itself. */
     Lease lockOne(String name, Options options) throws InterruptedException {
         Endpoint endpoint = new Endpoint(state, "locks", name);
         Function<Reply, Lease> leaseOf = reply -> new Lease(endpoint, readGrant(reply), "release", new JsonObject());

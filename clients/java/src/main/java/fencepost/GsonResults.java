@@ -17,9 +17,9 @@ import java.util.Date;
 import java.util.List;
 
 /** Converts results with Gson. A plain one changes some values without an error, so this configures it to keep them. */
-final class GsonResults implements JsonCodec.Library {
+public final class GsonResults implements JsonLibrary {
     /** A plain Gson drops null values and a date's milliseconds. It reads dates in both forms. */
-    static final Gson DEFAULT = new GsonBuilder()
+    public static final Gson DEFAULT = new GsonBuilder()
             .serializeNulls()
             .registerTypeAdapter(Date.class, (JsonSerializer<Date>) (date, type, context) ->
                     new JsonPrimitive(new Date(date.getTime()).toInstant().toString()))
@@ -29,7 +29,8 @@ final class GsonResults implements JsonCodec.Library {
     /** It has no adapter for a type that contains one that {@link #gson} can only write. */
     private final Gson strict;
 
-    GsonResults(Gson given) {
+    /** Converts with this Gson, and with our adapters for the types that it lacks. */
+    public GsonResults(Gson given) {
         GsonBuilder builder = given.newBuilder()
                 .registerTypeAdapterFactory(new TimeAdapters())
                 .registerTypeAdapterFactory(new SealedAdapters());

@@ -12,17 +12,22 @@ import java.util.HashSet;
 import java.util.Set;
 
 /** Converts results with the program's ObjectMapper. It calls that by reflection, so as not to depend on Jackson. */
-final class JacksonResults implements JsonCodec.Library {
+public final class JacksonResults implements JsonLibrary {
     private final Object mapper;
     private final Class<?> javaType;
 
-    JacksonResults(Object mapper) {
+    private JacksonResults(Object mapper) throws NoSuchMethodException {
         this.mapper = mapper;
+        javaType = mapper.getClass().getMethod("constructType", Type.class).getReturnType();
+        mapper.getClass().getMethod("writerFor", javaType);
+    }
+
+    /** Returns null unless {@code mapper} is an ObjectMapper. */
+    public static JsonLibrary of(Object mapper) {
         try {
-            javaType = mapper.getClass().getMethod("constructType", Type.class).getReturnType();
-            mapper.getClass().getMethod("writerFor", javaType);
+            return new JacksonResults(mapper);
         } catch (NoSuchMethodException other) {
-            throw new InvalidRequestException("jackson needs an ObjectMapper, but got " + mapper.getClass());
+            return null;
         }
     }
 

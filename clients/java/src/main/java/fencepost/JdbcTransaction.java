@@ -2,15 +2,10 @@ package fencepost;
 
 import java.sql.Connection;
 import java.sql.SQLException;
-import java.util.List;
 import javax.sql.DataSource;
 
 /** A transaction on a connection of its own from the user's pool. */
 final class JdbcTransaction implements Transaction {
-    private static final String HAS_WRITTEN_OR_LOCKED = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT "
-            + "NULL UNION ALL SELECT 1 FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' "
-            + "AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()";
-
     private final Connection connection;
     private final boolean wasAutoCommit;
 
@@ -22,11 +17,11 @@ final class JdbcTransaction implements Transaction {
     static JdbcTransaction begin(DataSource pool) throws SQLException {
         Connection connection = pool.getConnection();
         try {
-            Jdbc.requirePostgres(connection, "fenced");
+            requirePostgres(connection, "fenced");
             JdbcTransaction transaction = new JdbcTransaction(connection);
             if (transaction.wasAutoCommit) {
                 connection.setAutoCommit(false);
-            } else if (!endUnusedTransaction(connection)) {
+            } else if (!Jdbc.endUnusedTransaction(connection)) {
                 throw insideTransaction();
             }
             return transaction;
@@ -34,6 +29,19 @@ final class JdbcTransaction implements Transaction {
             try (connection) {
                 throw error;
             }
+        }
+    }
+
+    static void requirePostgres(Connection connection, String what) throws SQLException {
+        requirePostgres(connection, what,
+                "take a lock, and send the statements of docs/guides/fence-a-resource.md yourself");
+    }
+
+    static void requirePostgres(Connection connection, String what, String otherwise) throws SQLException {
+        String product = connection.getMetaData().getDatabaseProductName();
+        if (!product.equals("PostgreSQL")) {
+            throw FencepostException.of("unsupported", what + " needs PostgreSQL, but this connection is to " + product
+                    + "; " + otherwise);
         }
     }
 
@@ -69,24 +77,5 @@ final class JdbcTransaction implements Transaction {
         } catch (SQLException | RuntimeException isBroken) {
             // The server rolls back when a connection ends, and the caller needs the outcome rather than this error.
         }
-    }
-
-    /**
-     * A pool without auto-commit can leave a transaction open when it sets up a connection, and so can a listener that
-     * reads. But one that has written or holds a transaction lock is the user's, so this leaves it, and returns false.
-     */
-    static boolean endUnusedTransaction(Connection connection) throws SQLException {
-        try {
-            if (!Jdbc.isIdle(connection) && !Jdbc.query(connection, HAS_WRITTEN_OR_LOCKED, List.of()).isEmpty()) {
-                return false;
-            }
-        } catch (SQLException error) {
-            if (Jdbc.has(error, "25P02")) {
-                return false;
-            }
-            throw error;
-        }
-        connection.commit(); // without a transaction, the driver sends nothing
-        return true;
     }
 }

@@ -24,20 +24,10 @@ final class JsonCodec {
 
     final Payloads payloads;
 
-    private final Library library;
+    private final JsonLibrary library;
     private final Set<Type> checkedTypes = ConcurrentHashMap.newKeySet();
 
-    /** Gson or Jackson. Its methods fail with unchecked exceptions. */
-    interface Library {
-        /** Throws if it could not read some value of this type. */
-        void checkReadable(Type type);
-
-        JsonElement write(Object value, Type type);
-
-        Object read(JsonElement json, Type type);
-    }
-
-    private JsonCodec(Library library, Gson forPayloads) {
+    private JsonCodec(JsonLibrary library, Gson forPayloads) {
         this.library = library;
         this.payloads = new Payloads(forPayloads);
     }
@@ -45,7 +35,11 @@ final class JsonCodec {
     /** Either can be null. Payloads stay with Gson, or a host that changes to Jackson would refuse the others' keys. */
     static JsonCodec of(Gson gson, Object objectMapper) {
         Gson chosen = gson == null ? GsonResults.DEFAULT : gson;
-        return new JsonCodec(objectMapper == null ? new GsonResults(chosen) : new JacksonResults(objectMapper), chosen);
+        JsonLibrary library = objectMapper == null ? new GsonResults(chosen) : JacksonResults.of(objectMapper);
+        if (library == null) {
+            throw new InvalidRequestException("jackson needs an ObjectMapper, but got " + objectMapper.getClass());
+        }
+        return new JsonCodec(library, chosen);
     }
 
     /** Throws an {@link InvalidRequestException} if a retry could not get this type. */

@@ -7,7 +7,7 @@ import java.util.function.Supplier;
 
 // # Design
 //
-// A lease that is taken inside a transaction of Spring may be meant to last until the commit, so only its release shows
+// A lease that is taken inside a transaction may be meant to last until the commit, so only its release shows
 // a mistake. The work is done by then, so the release waits for the end of the transaction, as that of a row lock does.
 //
 // Locks that were taken one after the other thereby become nested. So the same lock is handed out again, and a wait
@@ -26,7 +26,7 @@ final class KeptLocks {
     }
 
     /** A {@link Lease} or {@link Several} that a transaction has taken. Only its thread changes it. */
-    final class Hold {
+    final class Hold implements Framework.Listener {
         private final Thread thread = Thread.currentThread();
         private final Object owner;
         private final HeldLocks locks;
@@ -62,14 +62,21 @@ final class KeptLocks {
         }
 
         /** The next holder may have read the old rows. */
-        private void refuseCommitAfterLoss() {
+        @Override
+        public void beforeCommit() {
             LeaseLostException loss = isKept && !options.checksManually() ? locks.poll() : null;
             if (loss != null) {
                 throw loss;
             }
         }
 
-        private void releaseIfKept() {
+        @Override
+        public void beforeCompletion() {
+            isCompleting = true;
+        }
+
+        @Override
+        public void afterCompletion() {
             if (isKept) {
                 unlist();
                 LeaseLostException loss = end.get();
@@ -90,14 +97,11 @@ final class KeptLocks {
 
     /** Returns null unless these locks, which {@code owner} has just taken, must outlast the open transaction. */
     Hold watch(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
-        Spring spring = TransactionCheck.findOpenTransaction(locks.names().get(0), options);
-        if (spring == null) {
+        if (!TransactionCheck.mustOutlast(locks.names().get(0), options) || Frameworks.get().isCompleting()) {
             return null;
         }
         Hold hold = new Hold(owner, locks, options, end);
-        spring.synchronize("beforeCommit", unused -> hold.refuseCommitAfterLoss());
-        spring.synchronize("beforeCompletion", unused -> hold.isCompleting = true);
-        spring.synchronize("afterCompletion", unused -> hold.releaseIfKept());
+        Frameworks.get().watch(hold);
         return hold;
     }
 
@@ -126,7 +130,7 @@ final class KeptLocks {
                 : kept.get().stream().flatMap(hold -> hold.locks.names().stream()).toList();
         if (!Collections.disjoint(mine, names)) {
             throw new InvalidRequestException("this thread keeps " + mine.stream().filter(names::contains).toList()
-                    + " until Spring's transaction ends, so this call would wait for itself; take the lock in the "
+                    + " until its transaction ends, so this call would wait for itself; take the lock in the "
                     + "same way each time, or add .inTransaction() to the Options of the earlier call");
         }
         String later = mine.stream().filter(name -> CanonicalJson.BY_BYTES.compare(name, names.get(0)) > 0)
@@ -138,7 +142,7 @@ final class KeptLocks {
             return taking.take(options.withWaitMs(DEADLOCK_TIMEOUT_MS));
         } catch (BusyException busy) {
             throw new BusyException(busy.lock() + " is still held after 10 s, which may be a deadlock, because this "
-                    + "thread keeps " + later + " until Spring's transaction ends; take a transaction's locks in the "
+                    + "thread keeps " + later + " until its transaction ends; take a transaction's locks in the "
                     + "order of their names, or together with several", busy.lock(), busy.holder().orElse(null));
         }
     }
@@ -146,8 +150,8 @@ final class KeptLocks {
     /** A callback such as afterCommit can run before our release. A refusal there would fail committed work. */
     private void releaseAfterEnd() {
         for (Hold hold : kept.get() == null ? List.<Hold>of() : List.copyOf(kept.get())) {
-            if (hold.isCompleting && Spring.find().hasTransactionEnded()) {
-                hold.releaseIfKept();
+            if (hold.isCompleting && !Frameworks.get().isInTransaction()) {
+                hold.afterCompletion();
             }
         }
     }

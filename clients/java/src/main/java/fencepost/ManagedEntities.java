@@ -38,10 +38,10 @@ final class ManagedEntities {
         try {
             Class<?> api = spring.type(EntityManagers.HOLDER).getMethod("getEntityManager").getReturnType();
             Object manager = spring.call(EntityManagers.HOLDER, holder, "getEntityManager");
-            boolean isActive = (Boolean) get(Spring.call(api, manager, "getTransaction"), "isActive");
+            boolean isActive = (Boolean) get(spring.call(api, manager, "getTransaction"), "isActive");
             return isActive ? Optional.of(new ManagedEntities(spring, api, manager)) : Optional.empty();
         } catch (ReflectiveOperationException error) {
-            throw Spring.unusable(error);
+            throw spring.unusable(error);
         }
     }
 
@@ -80,7 +80,7 @@ final class ManagedEntities {
         try {
             get(call("getTransaction"), "setRollbackOnly");
         } catch (ReflectiveOperationException hasEnded) {
-            Log.warn("cannot mark the transaction of JPA as rollback-only", hasEnded);
+            spring.client.warn("cannot mark the transaction of JPA as rollback-only", hasEnded);
         }
     }
 
@@ -89,7 +89,7 @@ final class ManagedEntities {
         Object cache = get(call("getEntityManagerFactory"), "getCache");
         if (cache != null) {
             Class<?> type = Class.forName(api.getPackageName() + ".Cache", true, api.getClassLoader());
-            spring.synchronize("afterCompletion", unused -> Spring.call(type, cache, "evictAll"));
+            spring.synchronize("afterCompletion", unused -> spring.call(type, cache, "evictAll"));
         }
     }
 
@@ -103,9 +103,9 @@ final class ManagedEntities {
             Object query = api.getMethod("createQuery", String.class).invoke(manager, count);
             Class<?> type = Class.forName(api.getPackageName() + ".Query", true, api.getClassLoader());
             type.getMethod("setParameter", String.class, Object.class).invoke(query, "entity", entity);
-            return ((Number) Spring.call(type, query, "getSingleResult")).longValue() > 0;
+            return ((Number) spring.call(type, query, "getSingleResult")).longValue() > 0;
         } catch (ReflectiveOperationException error) {
-            throw Spring.unusable(error);
+            throw spring.unusable(error);
         }
     }
 
@@ -137,10 +137,10 @@ final class ManagedEntities {
     }
 
     private Object call(String name, Object... arguments) {
-        return Spring.call(api, manager, name, arguments);
+        return spring.call(api, manager, name, arguments);
     }
 
-    private static FencepostException cannotRestore(String reason) {
-        return FencepostException.of("aborted", reason + ", so the whole transaction must roll back");
+    private RuntimeException cannotRestore(String reason) {
+        return spring.aborted(reason + ", so the whole transaction must roll back", null);
     }
 }

@@ -119,25 +119,24 @@ public final class OnceKeys {
      */
     public <T, E extends Exception> T transactionOnce(DataSource pool, String key, Class<T> type, Options options,
             TransactionWork<T, E> work) throws E {
-        return runInSpring(pool, key, type, options, work);
+        return runInFramework(pool, key, type, options, work);
     }
 
     /** Like the form with a {@code Class}, for a generic type such as {@code List<Ticket>}. */
     public <T, E extends Exception> T transactionOnce(DataSource pool, String key, ResultType<T> type, Options options,
             TransactionWork<T, E> work) throws E {
-        return runInSpring(pool, key, type.type, options, work);
+        return runInFramework(pool, key, type.type, options, work);
     }
 
-    private <T, E extends Exception> T runInSpring(DataSource pool, String key, Type type, Options options,
+    private <T, E extends Exception> T runInFramework(DataSource pool, String key, Type type, Options options,
             TransactionWork<T, E> work) throws E {
         TransactionOnce call = new TransactionOnce(table, codec, key, type, options);
-        DataSource current = SpringTransactions.currentTransactionOf(pool);
-        if (current == null) {
-            throw new InvalidRequestException("Spring has no transaction on this DataSource, so the work has not run; "
-                    + "make the method @Transactional, or without Spring, pass your transaction's Connection");
-        }
-        try (Connection connection = current.getConnection()) {
-            return call.run(SpringTransactions.inTransaction(connection), work);
+        try (Connection connection = Frameworks.get().connectionOf(pool)) {
+            if (connection == null) {
+                throw new InvalidRequestException("Spring has no transaction on this DataSource, so the work has not "
+                        + "run; make the method @Transactional, or without Spring, pass your transaction's Connection");
+            }
+            return call.run(connection, work);
         } catch (SQLException error) {
             throw new FencepostException("database", "a statement has failed, so the work of " + key + " is not done: "
                     + error.getMessage(), error);

@@ -13,14 +13,15 @@ import java.util.Map;
 import java.util.Set;
 
 /** Compares a result with the copy that was read from its JSON, to find data that a retry would not get. */
-final class RoundTrip {
+public final class RoundTrip {
     /** It ends the cycles that an adapter can restore. */
     private final Set<Object> seen = Collections.newSetFromMap(new IdentityHashMap<>());
     /** A program that has chosen its own format for dates has also chosen their precision. */
     private final boolean comparesDates;
     private Class<?> flattened;
 
-    RoundTrip(boolean comparesDates) {
+    /** Creates one for a single comparison. */
+    public RoundTrip(boolean comparesDates) {
         this.comparesDates = comparesDates;
     }
 
@@ -28,7 +29,7 @@ final class RoundTrip {
      * Throws if {@code copy} has lost some of the data. It is no loss if an adapter omits a field, or if an object
      * whose declared type is {@code Object} comes back as a map. Returns the class of such an object, or null.
      */
-    Class<?> compare(Object original, Object copy) {
+    public Class<?> compare(Object original, Object copy) {
         if (original == null || original == copy || copy != null && !seen.add(copy)) {
             return flattened;
         }

@@ -66,7 +66,7 @@ final class Savepoint {
                 Log.warn(warning.getMessage());
             }
         } catch (SQLException error) {
-            if (!hasRecovered() && !undo(error, SpringSavepoint.OUTSIDE_SPRING)) {
+            if (!hasRecovered() && !undo(error, Framework.Memory.NONE)) {
                 throw error;
             }
             Log.warn(consequence + ": " + Jdbc.messageOf(error));
@@ -83,15 +83,15 @@ final class Savepoint {
             cause.addSuppressed(failure);
         }
         if (isSet) {
-            undo(cause, SpringSavepoint.OUTSIDE_SPRING);
+            undo(cause, Framework.Memory.NONE);
         }
     }
 
     /** Undoes what has followed the savepoint. If that fails, it returns false, and nothing can commit. */
-    boolean undo(Throwable cause, SpringSavepoint spring) {
+    boolean undo(Throwable cause, Framework.Memory memory) {
         try {
             // Two requests, because with autosave, the driver puts a savepoint before a script, and that would fail.
-            spring.rollBack(() -> send("ROLLBACK TO " + name));
+            memory.rollBack(() -> send("ROLLBACK TO " + name));
             send("RELEASE " + name);
             return true;
         } catch (SQLException | InterruptedException | RuntimeException failure) {

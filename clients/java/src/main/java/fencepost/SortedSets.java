@@ -21,9 +21,9 @@ import java.util.stream.IntStream;
 import java.util.stream.Stream;
 
 /** Makes Gson sort the elements of a payload's sets, whose own order can differ from one JVM to the next. */
-enum SortedSets implements TypeAdapterFactory {
+public enum SortedSets implements TypeAdapterFactory {
     ALL,
-    /** See {@link Payloads} for why the others keep their order. */
+    /** See {@code Payloads} for why the others keep their order. */
     WHERE_ORDER_VARIES;
 
     @Override

@@ -36,20 +36,23 @@ final class Spring {
     private static final Set<ClassLoader> WITHOUT_TRANSACTIONS = newWeakSet();
     private static final Set<ClassLoader> WITHOUT_JDBC = newWeakSet();
 
+    final Framework.Client client;
+
     private final ClassLoader loader;
 
-    private Spring(ClassLoader loader) {
+    private Spring(Framework.Client client, ClassLoader loader) {
+        this.client = client;
         this.loader = loader;
     }
 
     /** Returns null if the program lacks Spring's transactions. */
-    static Spring find() {
-        return find(Spring.class, THREAD, WITHOUT_TRANSACTIONS);
+    static Spring find(Framework.Client client) {
+        return find(client, Spring.class, THREAD, WITHOUT_TRANSACTIONS);
     }
 
     /** Returns null if the program lacks Spring JDBC. {@code user} is one of its objects. */
-    static Spring findWithJdbc(Object user) {
-        return find(user.getClass(), JDBC_MANAGER, WITHOUT_JDBC);
+    static Spring findWithJdbc(Framework.Client client, Object user) {
+        return find(client, user.getClass(), JDBC_MANAGER, WITHOUT_JDBC);
     }
 
     boolean isInTransaction() {
@@ -64,7 +67,7 @@ final class Spring {
 
     /** Whether the thread is in afterCommit or afterCompletion. Only the latter accepts no further callbacks. */
     boolean hasTransactionEnded() {
-        return !(Boolean) call(THREAD, null, "isSynchronizationActive") || SpringStack.isInAfterCommit();
+        return !(Boolean) call(THREAD, null, "isSynchronizationActive") || SpringStack.isInAfterCommit(client);
     }
 
     /** Whether the transaction has changed settings of its connection, which Spring still has to restore. */
@@ -159,7 +162,7 @@ final class Spring {
         return call(type(type), target, name, arguments);
     }
 
-    static Object call(Class<?> type, Object target, String name, Object... arguments) {
+    Object call(Class<?> type, Object target, String name, Object... arguments) {
         try {
             for (Method method : type.getMethods()) {
                 if (method.getName().equals(name) && method.getParameterCount() == arguments.length) {
@@ -183,12 +186,12 @@ final class Spring {
         return field;
     }
 
-    private static Spring find(Class<?> user, String type, Set<ClassLoader> lacking) {
+    private static Spring find(Framework.Client client, Class<?> user, String type, Set<ClassLoader> lacking) {
         ClassLoader context = Thread.currentThread().getContextClassLoader();
         for (ClassLoader loader : Arrays.asList(user.getClassLoader(), context)) {
             if (!lacking.contains(loader)) {
                 if (has(loader, type)) {
-                    return new Spring(loader);
+                    return new Spring(client, loader);
                 }
                 lacking.add(loader);
             }
@@ -209,8 +212,16 @@ final class Spring {
         return Collections.synchronizedSet(Collections.newSetFromMap(new WeakHashMap<>()));
     }
 
-    static FencepostException unusable(ReflectiveOperationException error) {
-        return new FencepostException("unsupported", "cannot use Spring's transactions (" + error + "); pass a "
+    RuntimeException invalid(String message) {
+        return client.error("invalid", message, null);
+    }
+
+    RuntimeException aborted(String message, Throwable cause) {
+        return client.error("aborted", message, cause);
+    }
+
+    RuntimeException unusable(ReflectiveOperationException error) {
+        return client.error("unsupported", "cannot use Spring's transactions (" + error + "); pass a "
                 + "transaction manager for one DataSource, such as JpaTransactionManager", error);
     }
 

@@ -11,13 +11,10 @@ import java.util.List;
  * rollback to a savepoint leaves all that as it is, so the commit would still publish the events of failed work, and
  * write its entities.
  */
-final class SpringSavepoint {
-    static final SpringSavepoint OUTSIDE_SPRING = new SpringSavepoint(null, null);
-
+final class SpringSavepoint implements Framework.Memory {
     private static final String HOLDER = "transaction.support.ResourceHolderSupport";
     private static final int ROLLED_BACK = 1;
 
-    /** Null if the transaction is not Spring's. */
     private final Spring spring;
     private final Object holder;
     private final List<ManagedEntities> contexts = new ArrayList<>();
@@ -30,15 +27,13 @@ final class SpringSavepoint {
         this.holder = holder;
     }
 
-    /** Call it before the savepoint, since it sends the caller's own writes, which a failure must not undo. */
-    static SpringSavepoint of(Connection connection) {
-        Spring spring = Spring.findWithJdbc(connection);
-        Object holder = spring == null || !spring.isInTransaction() ? null : holderOf(spring, connection);
+    static Framework.Memory of(Spring spring, Connection connection) {
+        Object holder = holderOf(spring, connection);
         if (holder == null) {
-            return OUTSIDE_SPRING;
+            return NONE;
         }
         if (!spring.isOfTransaction(holder) || spring.hasTransactionEnded()) {
-            throw new InvalidRequestException("Spring has no transaction on this DataSource that is still to commit, "
+            throw spring.invalid("Spring has no transaction on this DataSource that is still to commit, "
                     + "so the work has not run; begin one with the manager of this DataSource rather than JTA's, and "
                     + "in a listener, with the propagation REQUIRES_NEW");
         }
@@ -55,17 +50,13 @@ final class SpringSavepoint {
         return savepoint;
     }
 
-    /** Sends the writes that the work has left to an ORM, so that their errors count as those of the work. */
-    void flush() {
+    @Override
+    public void flush() {
         contexts.forEach(ManagedEntities::flush);
     }
 
-    /** {@code toSavepoint} rolls the database back. */
-    void rollBack(Transaction.Statements toSavepoint) throws SQLException, InterruptedException {
-        if (spring == null) {
-            toSavepoint.run();
-            return;
-        }
+    @Override
+    public void rollBack(Transaction.Statements toSavepoint) throws SQLException, InterruptedException {
         // Until everything is undone, nothing may commit.
         spring.call(HOLDER, holder, "setRollbackOnly");
         try {
@@ -78,7 +69,7 @@ final class SpringSavepoint {
             Spring.field(spring.type(HOLDER), "rollbackOnly").setBoolean(holder, wasRollbackOnly);
         } catch (ReflectiveOperationException error) {
             contexts.forEach(ManagedEntities::forbidCommit);
-            throw Spring.unusable(error);
+            throw spring.unusable(error);
         } catch (SQLException | RuntimeException error) {
             contexts.forEach(ManagedEntities::forbidCommit);
             throw error;

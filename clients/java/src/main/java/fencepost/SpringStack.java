@@ -11,24 +11,23 @@ final class SpringStack {
     /** These run work in a transaction, so any frame beyond theirs can be about an older one. */
     private static final Set<String> BOUNDARIES = Set.of(
             "org.springframework.transaction.interceptor.TransactionAspectSupport.invokeWithinTransaction",
-            "org.springframework.transaction.support.TransactionTemplate.execute",
-            FencedCall.class.getName() + ".commit");
+            "org.springframework.transaction.support.TransactionTemplate.execute");
 
     private SpringStack() {}
 
-    static boolean isInAfterCommit() {
-        return isCalledBy(CALLBACKS, "invokeAfterCommit");
+    static boolean isInAfterCommit(Framework.Client client) {
+        return isCalledBy(client, "invokeAfterCommit");
     }
 
-    /** Whether the thread is in a callback that comes too late to stop the commit. */
-    static boolean isCompleting() {
-        return isCalledBy(CALLBACKS, "triggerBeforeCompletion") || isInAfterCommit();
+    static boolean isInBeforeCompletion(Framework.Client client) {
+        return isCalledBy(client, "triggerBeforeCompletion");
     }
 
     /** It overlooks a newer transaction that the program has begun by hand, with {@code getTransaction}. */
-    private static boolean isCalledBy(String type, String method) {
+    private static boolean isCalledBy(Framework.Client client, String method) {
         return StackWalker.getInstance().walk(frames -> frames
                 .takeWhile(frame -> !BOUNDARIES.contains(frame.getClassName() + "." + frame.getMethodName()))
-                .anyMatch(frame -> frame.getClassName().equals(type) && frame.getMethodName().equals(method)));
+                .takeWhile(frame -> !client.runsTransaction(frame))
+                .anyMatch(frame -> frame.getClassName().equals(CALLBACKS) && frame.getMethodName().equals(method)));
     }
 }

@@ -19,7 +19,7 @@ import java.util.Map;
 import java.util.function.Function;
 
 /** Converts the usual classes of {@code java.time} to ISO 8601, unless the program's Gson has a way of its own. */
-final class TimeAdapters implements TypeAdapterFactory {
+public final class TimeAdapters implements TypeAdapterFactory {
     private static final Map<Class<?>, Function<String, ?>> PARSERS = Map.of(
             Instant.class, Instant::parse,
             Duration.class, Duration::parse,

@@ -4,13 +4,15 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
 
-/** An open transaction of JDBC or Spring. Only {@link #commit} decides its outcome, so closing it never throws. */
-interface Transaction extends AutoCloseable {
+/** An open transaction of JDBC or a framework. Only {@link #commit} decides its outcome, so closing never throws. */
+public interface Transaction extends AutoCloseable {
     /** The first or last statements of a transaction. They throw if it must not go on. */
     interface Statements {
+        /** Sends them. */
         void run() throws SQLException, InterruptedException;
     }
 
+    /** Returns the connection on which it runs. */
     Connection connection();
 
     /** Runs the first statements, and closes the transaction if they fail. */
@@ -24,12 +26,12 @@ interface Transaction extends AutoCloseable {
         }
     }
 
-    /** Makes an ORM read these rows from the database. Call it after the advance, when nobody else can change them. */
-    default void bypassCache(List<FencedRow> rows) {}
+    /** Makes an ORM read these tables from the database. Call it when nobody else can change the work's rows. */
+    default void bypassCache(List<String> tables) {}
 
     /**
      * Sends the writes that a framework has held back, runs the checks, and commits. Returns only if the transaction
-     * has committed, and throws {@link CommitUnknownException} if it may have.
+     * has committed, and throws {@code CommitUnknownException} if it may have.
      */
     void commit(Statements checks) throws SQLException, InterruptedException;
 

@@ -23,7 +23,7 @@ final class TransactionCheck {
     private TransactionCheck() {}
 
     static void beforeWithLock(String name, Options options) {
-        if (findOpenTransaction(name, options) != null) {
+        if (isRefused(name, options)) {
             throw new InvalidRequestException("the lock " + name + " would end before Spring commits the open "
                     + "transaction, so the next holder would read the old rows, and the work has not run; take the "
                     + "lock in a method without @Transactional and begin the transaction inside it, or on PostgreSQL, "
@@ -33,7 +33,7 @@ final class TransactionCheck {
 
     static void beforeOnce(String key, Options options) {
         boolean isInOwn = IN_OWN_TRANSACTION.get() != null && !options.mayEndInTransaction();
-        if (isInOwn || findOpenTransaction(key, options) != null) {
+        if (isInOwn || isRefused(key, options)) {
             throw new InvalidRequestException("once would store the result of " + key + " before "
                     + (isInOwn ? "the enclosing transaction commits" : "Spring commits the open transaction")
                     + ", so it would outlast a rollback, and the work has not run; on PostgreSQL, store the key in "
@@ -59,19 +59,14 @@ final class TransactionCheck {
         }
     }
 
-    /** Returns null unless Spring has a transaction open that this lock must outlast. */
-    static Spring findOpenTransaction(String name, Options options) {
-        Spring spring = options.mayEndInTransaction() || options.admitsOtherPermits() ? null : Spring.find();
-        // The transaction of a test is one that the program will not have in production.
-        if (spring == null || !spring.isInWritingTransaction() || spring.isInTestTransaction()) {
-            return null;
-        }
-        // We are in a callback of the transaction, unless it has none. A newer one that has some shows only now.
-        if (SpringStack.isCompleting() && !spring.synchronizations().isEmpty()) {
-            spring.synchronize("beforeCommit", unused -> Log.warn(name + " was taken in a transaction that a callback "
-                    + "has begun by hand, and must outlast its commit; use a TransactionTemplate there"));
-            return null;
-        }
-        return spring;
+    /** Whether this thread has an open transaction that the lock must outlast. */
+    static boolean mustOutlast(String name, Options options) {
+        return !options.mayEndInTransaction() && !options.admitsOtherPermits()
+                && Frameworks.get().hasUncommittedWrites(name);
+    }
+
+    /** In the last callbacks, a refusal would only be logged, and the transaction would commit without the work. */
+    private static boolean isRefused(String name, Options options) {
+        return mustOutlast(name, options) && !Frameworks.get().isCompleting();
     }
 }

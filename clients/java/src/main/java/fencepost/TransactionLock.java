@@ -82,7 +82,7 @@ public final class TransactionLock {
         if (!options.toFields().keySet().isEmpty()) {
             throw new InvalidRequestException("a transaction lock has no lease, so pass only a wait timeout");
         }
-        Jdbc.requirePostgres(connection, "a transaction lock");
+        JdbcTransaction.requirePostgres(connection, "a transaction lock");
         if (connection.getAutoCommit()) {
             throw outsideTransaction();
         }
@@ -109,7 +109,7 @@ public final class TransactionLock {
         while (!Thread.interrupted()) {
             long longestMs = Math.min(Jdbc.timeoutMs(connection) / 2, LONGEST_WAIT_MS);
             long leftMs = Math.min(Math.max(remainingMs.getAsLong(), 0), longestMs);
-            String answer = answerOf(Jdbc.queryInterruptibly(connection, script, List.of(leftMs + " ms", keys, keys)));
+            String answer = answerOf(InterruptibleQuery.run(connection, script, List.of(leftMs + " ms", keys, keys)));
             if (answer.equals("taken")) {
                 return null;
             }
@@ -130,13 +130,13 @@ public final class TransactionLock {
      *     {@code interrupted}; the original exception is its cause
      */
     public void take(DataSource pool, Options options) {
-        DataSource current = SpringTransactions.currentTransactionOf(pool);
-        if (current == null) {
-            throw new InvalidRequestException("Spring has no transaction on this DataSource, so the lock would end at "
-                    + "once; make the method @Transactional, or without Spring, pass your transaction's Connection");
-        }
-        try (Connection connection = current.getConnection()) {
-            take(SpringTransactions.inTransaction(connection), options);
+        try (Connection connection = Frameworks.get().connectionOf(pool)) {
+            if (connection == null) {
+                throw new InvalidRequestException("Spring has no transaction on this DataSource, so the lock would end "
+                        + "at once; make the method @Transactional, or without Spring, pass your transaction's "
+                        + "Connection");
+            }
+            take(connection, options);
         } catch (SQLException error) {
             throw new FencepostException("database", "cannot take the transaction lock: " + error.getMessage(), error);
         } catch (InterruptedException error) {

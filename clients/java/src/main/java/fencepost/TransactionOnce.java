@@ -75,7 +75,7 @@ final class TransactionOnce {
     }
 
     static void requirePostgres(Connection connection) throws SQLException {
-        Jdbc.requirePostgres(connection, "transactionOnce", "use once instead");
+        JdbcTransaction.requirePostgres(connection, "transactionOnce", "use once instead");
     }
 
     <T, E extends Exception> T run(Connection connection, TransactionWork<T, E> work)
@@ -90,11 +90,11 @@ final class TransactionOnce {
             throw busy("another thread is inside transactionOnce on the same connection");
         }
         try {
-            SpringSavepoint spring = SpringSavepoint.of(connection);
+            Framework.Memory memory = Frameworks.get().memoryOf(connection);
             Savepoint savepoint = new Savepoint(connection, turn.getHoldCount());
             Map<String, String> reply = begin(connection, savepoint);
             if (reply.get("answer").equals("ours")) {
-                return workAndKeep(connection, savepoint, spring, work);
+                return workAndKeep(connection, savepoint, memory, work);
             }
             return codec.read(key, storedResult(reply), type);
         } finally {
@@ -163,14 +163,14 @@ final class TransactionOnce {
         }
     }
 
-    private <T, E extends Exception> T workAndKeep(Connection connection, Savepoint savepoint, SpringSavepoint spring,
+    private <T, E extends Exception> T workAndKeep(Connection connection, Savepoint savepoint, Framework.Memory memory,
             TransactionWork<T, E> work) throws E, SQLException, InterruptedException {
         PendingInterrupt interrupt = new PendingInterrupt();
         try {
             T result = TransactionCheck.<T, E>runInOwnTransaction(() -> work.run(connection));
             interrupt.setAside();
             LazyWork.refuseUndeclared(result, type, "its writes were rolled back");
-            spring.flush();
+            memory.flush();
             if (keep(savepoint, encode(result))) {
                 savepoint.attempt(withTable(Sql.ONCE_CLEAN, table), "expired keys stay in " + table + " for now");
             }
@@ -178,7 +178,7 @@ final class TransactionOnce {
         } catch (Throwable error) {
             FencepostException.clearHttpStatus(error); // it may be the refusal of another key
             interrupt.setAside();
-            savepoint.undo(error, spring);
+            savepoint.undo(error, memory);
             throw error;
         } finally {
             interrupt.restore();

@@ -25,7 +25,7 @@ final class WarmUp {
         }
         isDone = true;
         Background.execute(() -> JsonParser.parseString("{\"a\":1}").toString());
-        Spring.find(); // it reads the whole class path, and remembers a failure
+        Frameworks.get().isInTransaction(); // it reads the whole class path, and remembers a failure
         try (SocketChannel channel = SocketChannel.open(StandardProtocolFamily.UNIX);
                 Selector selector = Selector.open()) {
             channel.configureBlocking(false).register(selector, SelectionKey.OP_READ).interestOps(0);

@@ -1,5 +1,8 @@
 package fencepost;
 
+import fencepost.jdbc.Framework;
+import fencepost.jdbc.Jdbc;
+import fencepost.jdbc.Transaction;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;

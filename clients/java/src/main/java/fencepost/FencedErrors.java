@@ -1,5 +1,6 @@
 package fencepost;
 
+import fencepost.jdbc.Jdbc;
 import java.sql.SQLException;
 import java.util.List;
 import java.util.Optional;

@@ -1,5 +1,8 @@
 package fencepost;
 
+import fencepost.jdbc.Framework;
+import fencepost.spring.SpringFramework;
+
 /** Connects the client to its one {@link Framework}, which every other class knows only through that interface. */
 final class Frameworks implements Framework.Client {
     static final SpringFramework SPRING = new SpringFramework(new Frameworks());

@@ -1,5 +1,6 @@
 package fencepost;
 
+import fencepost.jdbc.Jdbc;
 import java.sql.Connection;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;

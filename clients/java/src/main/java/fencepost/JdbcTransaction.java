@@ -1,5 +1,7 @@
 package fencepost;
 
+import fencepost.jdbc.Jdbc;
+import fencepost.jdbc.Transaction;
 import java.sql.Connection;
 import java.sql.SQLException;
 import javax.sql.DataSource;

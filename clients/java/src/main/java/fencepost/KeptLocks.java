@@ -1,5 +1,7 @@
 package fencepost;
 
+import fencepost.jdbc.Framework;
+import fencepost.json.CanonicalJson;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;

@@ -1,6 +1,7 @@
 package fencepost;
 
 import com.google.gson.Gson;
+import fencepost.jdbc.Jdbc;
 import java.lang.reflect.Type;
 import java.sql.Connection;
 import java.sql.SQLException;

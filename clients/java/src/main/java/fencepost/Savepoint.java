@@ -1,5 +1,7 @@
 package fencepost;
 
+import fencepost.jdbc.Framework;
+import fencepost.jdbc.Jdbc;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLWarning;

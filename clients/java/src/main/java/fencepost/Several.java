@@ -1,5 +1,6 @@
 package fencepost;
 
+import fencepost.json.CanonicalJson;
 import java.util.Collection;
 import java.util.HashSet;
 import java.util.List;

@@ -1,5 +1,7 @@
 package fencepost;
 
+import fencepost.jdbc.Framework;
+
 /**
  * A transaction manager of Spring, in which {@link Fencepost#fenced} runs its work. You need this for JPA. For
  * {@code JdbcTemplate} alone, it is enough to pass the {@code DataSource}.

@@ -2,6 +2,7 @@ package fencepost;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 
+import fencepost.jdbc.Jdbc;
 import java.nio.ByteBuffer;
 import java.sql.Connection;
 import java.sql.SQLException;

@@ -5,6 +5,8 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 import com.google.gson.JsonElement;
 import com.google.gson.JsonParseException;
 import com.google.gson.JsonParser;
+import fencepost.jdbc.Framework;
+import fencepost.jdbc.Jdbc;
 import java.lang.reflect.Type;
 import java.sql.Connection;
 import java.sql.SQLException;

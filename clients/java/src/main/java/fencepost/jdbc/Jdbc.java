@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.jdbc;
 
 import java.nio.charset.StandardCharsets;
 import java.sql.Connection;

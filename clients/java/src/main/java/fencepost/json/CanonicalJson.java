@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.json;
 
 import static java.nio.charset.StandardCharsets.UTF_8;
 

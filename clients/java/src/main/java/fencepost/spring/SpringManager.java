@@ -1,5 +1,8 @@
-package fencepost;
+package fencepost.spring;
 
+import fencepost.jdbc.Framework;
+import fencepost.jdbc.Jdbc;
+import fencepost.jdbc.Transaction;
 import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;

@@ -1,5 +1,6 @@
-package fencepost;
+package fencepost.spring;
 
+import fencepost.jdbc.Framework;
 import java.lang.reflect.Field;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.InvocationTargetException;

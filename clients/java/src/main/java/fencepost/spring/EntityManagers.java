@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.spring;
 
 import java.lang.reflect.Method;
 import java.util.List;

@@ -1,5 +1,6 @@
-package fencepost;
+package fencepost.spring;
 
+import fencepost.jdbc.Framework;
 import java.util.Set;
 
 /**

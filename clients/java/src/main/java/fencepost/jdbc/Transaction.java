@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.jdbc;
 
 import java.sql.Connection;
 import java.sql.SQLException;

@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.json;
 
 import com.google.gson.Gson;
 import com.google.gson.GsonBuilder;

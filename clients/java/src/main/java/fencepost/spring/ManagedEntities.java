@@ -1,7 +1,8 @@
-package fencepost;
+package fencepost.spring;
 
-import static fencepost.EntityManagers.get;
+import static fencepost.spring.EntityManagers.get;
 
+import fencepost.jdbc.Transaction;
 import java.sql.SQLException;
 import java.util.Collection;
 import java.util.Collections;

@@ -1,5 +1,6 @@
-package fencepost;
+package fencepost.spring;
 
+import fencepost.jdbc.Framework;
 import java.sql.Connection;
 import java.sql.SQLException;
 import javax.sql.DataSource;

@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.spring;
 
 import java.lang.reflect.AnnotatedElement;
 import java.lang.reflect.Field;

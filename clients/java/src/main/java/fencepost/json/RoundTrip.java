@@ -1,4 +1,4 @@
-package fencepost;
+package fencepost.json;
 
 import java.lang.reflect.Field;
 import java.lang.reflect.Modifier;

@@ -93,6 +93,54 @@ def test_work_that_commits_the_wrong_session_is_told_of_its_task(shop: Shop, fen
     with_scoped_session(shop, request)
 
 
+@on_postgres
+def test_the_first_scoped_session_under_a_lock_is_closed_too(shop: Shop) -> None:
+    address = shop.engine.url.set(drivername="postgresql+asyncpg").render_as_string(hide_password=False)
+    python(f"""
+        import asyncio, fencepost, sqlalchemy as sa
+        from sqlalchemy.ext.asyncio import async_scoped_session, async_sessionmaker, create_async_engine
+
+        async def main():
+            engine = create_async_engine({address!r})
+            locks = await fencepost.aio.open("memory:first")
+            for key in ("before the wrapper", "after it"):
+                scoped = async_scoped_session(async_sessionmaker(engine), asyncio.current_task)
+                await locks.once(key, lambda: scoped.scalar(sa.select(1)))
+                assert (engine.pool.checkedout(), scoped.registry.registry) == (0, {{}}), key
+
+        asyncio.run(main())
+    """)
+
+
+@pytest.mark.quick
+@pytest.mark.parametrize("order", ["import_libraries(); use_locks()", "use_locks(); import_libraries()"])
+def test_a_library_that_no_work_uses_stays_unpatched(order: str) -> None:
+    python(f"""
+        import asyncio, sys, types, fencepost
+
+        def import_libraries():
+            import asgiref.sync, django.db.models, psycopg, pymysql, sqlalchemy.ext.asyncio
+
+        def use_locks():
+            with fencepost.open("memory:unpatched").lock("a"):
+                asyncio.run(fencepost.open("memory:unpatched").aio.once("b", lambda: asyncio.sleep(0)))
+
+        {order}
+        use_locks()
+        from sqlalchemy import create_engine, orm, select
+        assert orm.scoped_session(orm.sessionmaker(create_engine("sqlite://"))).scalar(select(1)) == 1
+
+        libraries = ("asgiref", "django", "psycopg", "pymysql", "sqlalchemy")
+        modules = [module for name, module in sys.modules.items() if name.startswith(libraries)]
+        classes = [each for module in modules for each in vars(module).values() if issubclass(type(each), type)]
+        members = [each for owner in modules + classes for each in vars(owner).values()]
+        functions = [each for each in members if type(each) is types.FunctionType]
+        assert len(functions) > 1000
+        ours = [each for each in functions if each.__globals__["__name__"].startswith("fencepost")]
+        assert not ours, ours
+    """)
+
+
 @pytest.mark.quick
 def test_the_event_loop_keeps_no_context_of_our_first_caller(fencepost_store: MemoryStore) -> None:
     class Tenant:

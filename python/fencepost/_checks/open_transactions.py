@@ -255,13 +255,13 @@ def _watch_connections(sqlalchemy: Any) -> None:
     # Versions before 1.4 do not show their transactions.
     if hasattr(sqlalchemy.engine.Connection, "get_transaction"):
         sqlalchemy.event.listen(sqlalchemy.engine.Engine, "after_cursor_execute", _note_statement)
-        scoped_sessions.watch(sqlalchemy, _note_closing)
 
 
 def _watch_sessions(orm: Any) -> None:
     from sqlalchemy.event import listen
 
     if hasattr(orm.Session, "get_transaction"):
+        scoped_sessions.watch(_note_closing)
         listen(orm.Session, "after_begin", _note_owner)
         # A session sends its changes only when it flushes them.
         listen(orm.Session, "after_transaction_create", _note_transaction)

@@ -41,6 +41,7 @@ use servers::Servers;
 
 const PYTHON_PACKAGE: &str = "needs the Python package; python/tests runs its examples";
 const BANK: &str = "quotes examples/bank; python/tests/test_example_bank.py checks that, and runs its tests";
+const PAYMENTS: &str = "python/tests/test_example_payments.py compares it with examples/payments, and runs that";
 const RECIPES: &str = "the tests in page_examples/recipes.rs run it";
 const ONCE_TABLE: &str = "crates/fencepost/tests/client/transaction_once/table.rs runs these statements";
 const BEFORE_AND_AFTER: &str = "compares two fragments of the reader's program, on the upgrade page";
@@ -116,6 +117,11 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("def current_user", BANK),
     ("@app.exception_handler", BANK),
     ("@pytest.fixture", BANK),
+    ("CREATE TABLE ledger", PAYMENTS),
+    ("AS is_too_old", PAYMENTS),
+    ("async def consume(", PAYMENTS),
+    ("python3 -m trial", "python/tests/test_example_payments.py and scripts/testing/test-clients run the trial"),
+    ("form = OrderForm(", "needs Django; python/tests/test_payments.py runs the view"),
     ("examples/temporal", TEMPORAL),
     ("client.start_workflow(", TEMPORAL),
     ("heartbeats()", TEMPORAL),

@@ -1,0 +1,4 @@
+import postgres from "postgres";
+
+export const DATABASE_URL = String(process.env.DATABASE_URL);
+export const sql = postgres(DATABASE_URL);

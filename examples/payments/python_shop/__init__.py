@@ -1,0 +1,1 @@
+"""A shop that takes payments with FastAPI and asyncpg."""

@@ -56,7 +56,7 @@ final class FencedSteps {
      * and also the savepoint of the driver's option autosave.
      */
     boolean canUseOneRequest(Connection connection) {
-        return setup == null && Jdbc.isIdle(connection) && Jdbc.askDriver(connection, "getAutosave").equals("NEVER");
+        return setup == null && Jdbc.isIdle(connection) && Jdbc.autosaveOf(connection).equals("NEVER");
     }
 
     void advanceAndBeginWork(Connection connection, long waitMs) throws SQLException, InterruptedException {
@@ -71,7 +71,7 @@ final class FencedSteps {
     /** Commits the connection's transaction. No work has run yet, so that outcome is never reported as unknown. */
     void advance(Connection connection, long waitMs) throws SQLException, InterruptedException {
         limitWait(connection, waitMs);
-        if (!Jdbc.askDriver(connection, "getTransactionState").equals("OPEN")) { // after a query, it is too late
+        if (!Jdbc.isOpen(connection)) { // after a query, it is too late
             Jdbc.query(connection, READ_COMMITTED, List.of());
         }
         setUp(connection);

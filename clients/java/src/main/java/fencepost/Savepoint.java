@@ -43,7 +43,7 @@ final class Savepoint {
 
     /** Runs the statement, and keeps what was done since the savepoint. */
     Map<String, String> releaseAfter(String statement, List<?> values) throws SQLException {
-        if (Jdbc.askDriver(direct, "getAutosave").equals("ALWAYS")) {
+        if (Jdbc.autosaveOf(direct).equals("ALWAYS")) {
             // One request would also end the driver's savepoint, whose cleanup would then abort the transaction unseen.
             Map<String, String> reply = Jdbc.query(connection, statement, values);
             release();
@@ -105,7 +105,7 @@ final class Savepoint {
 
     /** With autosave, the driver may already have rolled a failed request back, including the savepoint that it set. */
     private boolean hasRecovered() throws SQLException {
-        return !direct.isClosed() && Jdbc.askDriver(direct, "getTransactionState").equals("OPEN");
+        return !direct.isClosed() && Jdbc.isOpen(direct);
     }
 
     /**

@@ -23,7 +23,7 @@ public final class Jdbc {
 
     /** Causes can form a cycle. */
     private static final int MAX_CAUSES = 100;
-    private static final String DRIVER_CONNECTION = "org.postgresql.core.BaseConnection";
+    private static final String DRIVER_CONNECTION = "org.postgresql.PGConnection";
     private static final String HAS_WRITTEN_OR_LOCKED = "SELECT 1 WHERE pg_catalog.txid_current_if_assigned() IS NOT "
             + "NULL UNION ALL SELECT 1 FROM pg_catalog.pg_locks WHERE locktype OPERATOR(pg_catalog.=) 'advisory' "
             + "AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid()";
@@ -38,9 +38,19 @@ public final class Jdbc {
         }
     }
 
-    /** Whether the driver knows that the server has no transaction open. JDBC itself has no method for that. */
+    /** Whether the driver knows that the server has no transaction open. */
     public static boolean isIdle(Connection connection) {
-        return askDriver(connection, "getTransactionState").equals("IDLE");
+        return transactionState(connection).equals("IDLE");
+    }
+
+    /** Whether the driver knows that the server has a transaction open that has not failed. */
+    public static boolean isOpen(Connection connection) {
+        return transactionState(connection).equals("OPEN");
+    }
+
+    /** Returns pgjdbc's option autosave, such as NEVER. With another driver, the answer is empty. */
+    public static String autosaveOf(Connection connection) {
+        return askDriver(connection, DRIVER_CONNECTION, "getAutosave");
     }
 
     /**
@@ -60,16 +70,6 @@ public final class Jdbc {
         }
         connection.commit(); // without a transaction, the driver sends nothing
         return true;
-    }
-
-    /** Calls a getter of pgjdbc's connection. With another driver, the answer is empty. */
-    public static String askDriver(Connection connection, String getter) {
-        try {
-            Class<?> type = Class.forName(DRIVER_CONNECTION);
-            return String.valueOf(type.getMethod(getter).invoke(connection.unwrap(type)));
-        } catch (ReflectiveOperationException | SQLException | RuntimeException anotherDriver) {
-            return "";
-        }
     }
 
     /** Returns the same object for all the proxies of one connection, if the driver is pgjdbc. */
@@ -135,6 +135,20 @@ public final class Jdbc {
     /** Whether the connection broke, or the server or a pooler ended the session, which can follow a commit. */
     public static boolean endsSession(Throwable error) {
         return withStates(error).anyMatch(each -> each.getSQLState().matches("(08|53|57P|58|XX).*"));
+    }
+
+    /** Neither JDBC nor the driver's public interface tells this. Without it, a call only needs more requests. */
+    private static String transactionState(Connection connection) {
+        return askDriver(connection, "org.postgresql.core.BaseConnection", "getTransactionState");
+    }
+
+    private static String askDriver(Connection connection, String typeName, String getter) {
+        try {
+            Class<?> type = Class.forName(typeName);
+            return String.valueOf(type.getMethod(getter).invoke(connection.unwrap(type)));
+        } catch (ReflectiveOperationException | SQLException | RuntimeException anotherDriver) {
+            return "";
+        }
     }
 
     private static Stream<SQLException> withStates(Throwable error) {

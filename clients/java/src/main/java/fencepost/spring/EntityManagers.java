@@ -27,7 +27,7 @@ final class EntityManagers {
             }
             Object provider = get(entities, "getDelegate");
             if (provider.getClass().getName().startsWith("org.eclipse.persistence.")) {
-                invalidateTables(spring, get(provider, "getDatabaseSession"), tables);
+                invalidateTables(get(provider, "getEntityManagerFactory"), tables);
             }
         } catch (ReflectiveOperationException error) {
             throw spring.unusable(error);
@@ -53,13 +53,12 @@ final class EntityManagers {
     }
 
     /** EclipseLink ignores the bypass for {@code getReference} and for relationships. */
-    private static void invalidateTables(Spring spring, Object session, List<String> names)
-            throws ReflectiveOperationException {
-        List<String> tables = names.stream().map(EntityManagers::plainName).distinct().toList();
-        Object cache = get(session, "getIdentityMapAccessor");
-        for (Object entity : ((Map<?, ?>) get(session, "getDescriptors")).values()) {
+    private static void invalidateTables(Object factory, List<String> names) throws ReflectiveOperationException {
+        List<String> tables = names.stream().map(EntityManagers::plainName).toList();
+        Object cache = get(factory, "getCache");
+        for (Object entity : ((Map<?, ?>) get(get(factory, "getDatabaseSession"), "getDescriptors")).values()) {
             if (((List<?>) get(entity, "getTableNames")).stream().anyMatch(name -> tables.contains(plainName(name)))) {
-                spring.call(cache.getClass(), cache, "invalidateClass", get(entity, "getJavaClass"));
+                cache.getClass().getMethod("evict", Class.class).invoke(cache, get(entity, "getJavaClass"));
             }
         }
     }

@@ -19,7 +19,7 @@ import javax.sql.DataSource;
 
 /**
  * Calls Spring by reflection, so that this package does not depend on it. It uses only methods and fields that have
- * kept their signatures since Spring 4.
+ * kept their signatures since Spring 4, and {@link SpringSelfTest} lists the private ones.
  */
 final class Spring {
     static final String MANAGER = "transaction.PlatformTransactionManager";
@@ -29,13 +29,14 @@ final class Spring {
     static final String CONNECTIONS = "jdbc.datasource.DataSourceUtils";
     static final String CONNECTION_HOLDER = "jdbc.datasource.ConnectionHolder";
     static final String SYNCHRONIZATION = "transaction.support.TransactionSynchronization";
+    static final String TEST = "test.context.transaction.TestTransaction";
     private static final String JDBC_MANAGER = "jdbc.datasource.DataSourceTransactionManager";
-    private static final String TEST = "test.context.transaction.TestTransaction";
     private static final int PROPAGATION_REQUIRES_NEW = 3;
 
     // A failed search reads the whole class path, so these remember its loader, but don't keep that alive.
     private static final Set<ClassLoader> WITHOUT_TRANSACTIONS = newWeakSet();
     private static final Set<ClassLoader> WITHOUT_JDBC = newWeakSet();
+    private static final Set<ClassLoader> TESTED = newWeakSet();
 
     final Framework.Client client;
 
@@ -57,7 +58,11 @@ final class Spring {
     }
 
     boolean isInTransaction() {
-        return (Boolean) call(THREAD, null, "isActualTransactionActive");
+        boolean isActive = (Boolean) call(THREAD, null, "isActualTransactionActive");
+        if (isActive && TESTED.add(loader)) {
+            SpringSelfTest.run(this);
+        }
+        return isActive;
     }
 
     /** Whether a transaction is open that can write and accepts {@link #synchronize}, unlike in afterCompletion. */
@@ -79,7 +84,7 @@ final class Spring {
 
     /** Whether the open transaction is the one that Spring's test framework has begun, and no newer one. */
     boolean isInTestTransaction() {
-        if (!has(loader, TEST) || !(Boolean) call(TEST, null, "isActive")) {
+        if (!has(TEST) || !(Boolean) call(TEST, null, "isActive")) {
             return false;
         }
         try {
@@ -101,10 +106,15 @@ final class Spring {
     boolean isOfTransaction(Object holder) {
         try {
             return holder != null && (!(Boolean) call(CONNECTION_HOLDER, holder, "isSynchronizedWithTransaction")
-                    || field(type(CONNECTION_HOLDER), "transactionActive").getBoolean(holder));
+                    || isManaged(holder));
         } catch (ReflectiveOperationException otherVersion) {
             return true;
         }
+    }
+
+    /** Whether JDBC's manager has begun a transaction on this holder. It stays true during the callbacks. */
+    boolean isManaged(Object holder) throws ReflectiveOperationException {
+        return field(type(CONNECTION_HOLDER), "transactionActive").getBoolean(holder);
     }
 
     Object resourceOf(Object factory) {
@@ -191,8 +201,9 @@ final class Spring {
         ClassLoader context = Thread.currentThread().getContextClassLoader();
         for (ClassLoader loader : Arrays.asList(user.getClassLoader(), context)) {
             if (!lacking.contains(loader)) {
-                if (has(loader, type)) {
-                    return new Spring(client, loader);
+                Spring spring = new Spring(client, loader);
+                if (spring.has(type)) {
+                    return spring;
                 }
                 lacking.add(loader);
             }
@@ -200,7 +211,7 @@ final class Spring {
         return null;
     }
 
-    private static boolean has(ClassLoader loader, String type) {
+    boolean has(String type) {
         try {
             Class.forName("org.springframework." + type, false, loader);
             return true;

@@ -3,7 +3,6 @@ package fencepost.spring;
 import fencepost.jdbc.Framework;
 import fencepost.jdbc.Jdbc;
 import fencepost.jdbc.Transaction;
-import java.lang.reflect.Method;
 import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.List;
@@ -78,8 +77,7 @@ final class SpringManager implements Framework.Manager {
             return null;
         }
         try {
-            Method isManaged = spring.type(Spring.CONNECTION_HOLDER).getDeclaredMethod("isTransactionActive");
-            if (!isManaged.trySetAccessible() || !(Boolean) isManaged.invoke(resource)) {
+            if (!spring.isManaged(resource)) {
                 return null;
             }
             Connection connection = (Connection) spring.call(Spring.CONNECTION_HOLDER, resource, "getConnection");

@@ -69,13 +69,23 @@ final class SpringSavepoint implements Framework.Memory {
             }
             dropCallbacksOfWork();
             // A @Transactional method in the work has set this too. Spring's own nested transactions reset it.
-            Spring.field(spring.type(HOLDER), "rollbackOnly").setBoolean(holder, wasRollbackOnly);
+            if (!wasRollbackOnly) {
+                resetRollbackOnly();
+            }
         } catch (ReflectiveOperationException error) {
             contexts.forEach(ManagedEntities::forbidCommit);
             throw spring.unusable(error);
         } catch (SQLException | RuntimeException error) {
             contexts.forEach(ManagedEntities::forbidCommit);
             throw error;
+        }
+    }
+
+    private void resetRollbackOnly() throws ReflectiveOperationException {
+        try {
+            spring.type(HOLDER).getMethod("resetRollbackOnly").invoke(holder);
+        } catch (NoSuchMethodException beforeSpring5) {
+            Spring.field(spring.type(HOLDER), "rollbackOnly").setBoolean(holder, false);
         }
     }
 

@@ -116,6 +116,55 @@ final class OpenTransactionChecks extends SpringApplication {
     }
 
     @Test
+    void takenBefore() throws Exception {
+        List<Callable<AutoCloseable>> forms =
+                List.of(() -> locks.lock("a", TRY), () -> locks.several(List.of("a", "b"), TRY), () -> enter(TRY));
+        for (Callable<AutoCloseable> form : forms) {
+            AutoCloseable lock = form.call();
+            inTransaction(() -> {
+                writeUnder(lock);
+                assertTrue(isHeld("a"), "the lock has ended before the commit");
+                writeUnder(form.call());
+                Callbacks.beforeCommit(() -> assertTrue(isHeld("a"), "the lock has ended after its second use"));
+            });
+            assertTrue(!isHeld("a") && !isHeld("b"), "a lock has stayed behind");
+        }
+
+        Lease handedOver = locks.lock("a", TRY);
+        Threads.onAnotherThread(() -> inTransaction(() -> {
+            writeUnder(handedOver);
+            assertTrue(isHeld("a"), "the lock of another thread has ended before the commit");
+        })).get();
+
+        Lease late = locks.lock("a", TRY);
+        List<Boolean> wasHeld = new ArrayList<>(); // Spring only logs the errors of beforeCompletion
+        inTransaction(() -> {
+            TransactionSynchronizationManager.registerSynchronization(new TransactionSynchronizationAdapter() {
+                @Override
+                public void beforeCompletion() {
+                    late.close();
+                    Callbacks.unchecked(() -> wasHeld.add(isHeld("a")));
+                }
+            });
+        });
+        assertEquals(List.of(true), wasHeld);
+
+        Lease exempt = locks.lock("a", TRY.inTransaction());
+        inTransaction(() -> {
+            exempt.close();
+            assertFalse(isHeld("a"), "the lock is kept");
+        });
+
+        Lease lost = locks.lock("a", TRY.ttl(Duration.ofSeconds(2)));
+        assertThrows(LeaseLostException.class, () -> inTransaction(() -> {
+            writeUnder(lost);
+            Processes.cli("break a");
+            Thread.sleep(2000);
+        }));
+        assertEquals(2 * forms.size() + 1, writes());
+    }
+
+    @Test
     void keptLocks() throws Exception {
         // A loss after the block stops the commit, but interrupts nothing.
         assertThrows(LeaseLostException.class, () -> inTransaction(() -> {

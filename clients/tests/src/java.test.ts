@@ -160,6 +160,8 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
       "withLock or once that would end before Spring's commit is refused before its work",
     "OpenTransactionChecks.earlyReleases":
       "a lease that is closed before Spring's commit stays held until then, so no update is lost",
+    "OpenTransactionChecks.takenBefore":
+      "a lease that is taken before Spring's transaction and closed inside it stays held until the commit",
     "OpenTransactionChecks.keptLocks":
       "a lock that is kept until Spring's commit reports its loss, and ends a deadlock",
     "OpenTransactionChecks.newTransactions": "a new transaction after Spring's commit refuses locks like any other",

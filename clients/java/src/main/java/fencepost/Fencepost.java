@@ -127,7 +127,7 @@ public final class Fencepost implements AutoCloseable {
         Lease lease = kept.reopen(Lease.class, List.of(name), options);
         if (lease == null) {
             lease = lockOne(name, options);
-            lease.transaction = kept.watch(lease, lease.held(), options, lease::end);
+            lease.staysForCommit = kept.watch(lease, lease.held(), options, lease::end);
         }
         return lease;
     }

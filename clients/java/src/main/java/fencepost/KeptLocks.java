@@ -5,12 +5,15 @@ import fencepost.json.CanonicalJson;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.BooleanSupplier;
 import java.util.function.Supplier;
 
 // # Design
 //
-// A lease that is taken inside a transaction may be meant to last until the commit, so only its release shows
-// a mistake. The work is done by then, so the release waits for the end of the transaction, as that of a row lock does.
+// A lease that meets a transaction may be meant to last until the commit, so only its release shows a mistake. The work
+// is done by then, so the release waits for the end of the transaction, as that of a row lock does. That transaction is
+// the one that took the lease, if it is still open, since it outlasts any inner one. Otherwise it is the closing one.
 //
 // Locks that were taken one after the other thereby become nested. So the same lock is handed out again, and a wait
 // that could deadlock has a limit. Rejected: refusing every lease in a transaction, which stops correct programs.
@@ -27,14 +30,14 @@ final class KeptLocks {
         L take(Options options) throws InterruptedException;
     }
 
-    /** A {@link Lease} or {@link Several} that a transaction has taken. Only its thread changes it. */
-    final class Hold implements Framework.Listener {
+    /** A {@link Lease} or {@link Several} within one transaction. Only that transaction's thread changes it. */
+    private final class Hold implements Framework.Listener {
         private final Thread thread = Thread.currentThread();
         private final Object owner;
         private final HeldLocks locks;
         private final Options options;
         private final Supplier<LeaseLostException> end;
-        private boolean isCompleting;
+        private boolean isCompleting = Frameworks.get().isCompleting();
         private boolean isKept;
 
         private Hold(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
@@ -44,23 +47,21 @@ final class KeptLocks {
             this.end = end;
         }
 
-        /** Call it in place of the release. Returns false if that is due now, also to report a loss. */
-        boolean keepsLocks() {
-            if (thread != Thread.currentThread()) {
-                return false;
-            } else if (isKept || isCompleting) {
-                return isKept;
-            }
+        private boolean isInForce() {
+            return thread == Thread.currentThread() && (isKept || !isCompleting);
+        }
+
+        /** Returns false if the release is due now, to report a loss. */
+        private boolean keep() {
             locks.interrupt().postpone();
-            if (locks.poll() != null || locks.leases().get(0).isReleased()) {
-                return false;
+            if (!isKept && locks.poll() == null && !locks.leases().get(0).isReleased()) {
+                if (kept.get() == null) {
+                    kept.set(new ArrayList<>());
+                }
+                kept.get().add(this);
+                isKept = true;
             }
-            if (kept.get() == null) {
-                kept.set(new ArrayList<>());
-            }
-            kept.get().add(this);
-            isKept = true;
-            return true;
+            return isKept;
         }
 
         /** The next holder may have read the old rows. */
@@ -97,14 +98,28 @@ final class KeptLocks {
         }
     }
 
-    /** Returns null unless these locks, which {@code owner} has just taken, must outlast the open transaction. */
-    Hold watch(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
-        if (!TransactionCheck.mustOutlast(locks.names().get(0), options) || Frameworks.get().isCompleting()) {
-            return null;
-        }
-        Hold hold = new Hold(owner, locks, options, end);
-        Frameworks.get().watch(hold);
-        return hold;
+    /**
+     * Call it when {@code owner} has taken these locks, and ask the result in place of each release. If that answers
+     * true, the locks stay held until a transaction ends, which then calls {@code end}.
+     */
+    BooleanSupplier watch(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
+        Supplier<Hold> inOpenTransaction = () -> {
+            if (!TransactionCheck.mustOutlast(locks.names().get(0), options)) {
+                return null;
+            }
+            Hold hold = new Hold(owner, locks, options, end);
+            Frameworks.get().watch(hold);
+            return hold;
+        };
+        AtomicReference<Hold> latest = new AtomicReference<>(inOpenTransaction.get());
+        return () -> {
+            Hold hold = latest.get();
+            if (hold == null || !hold.isInForce()) {
+                hold = inOpenTransaction.get();
+                latest.set(hold);
+            }
+            return hold != null && hold.keep();
+        };
     }
 
     /** Returns the {@code type} that this thread keeps for just these locks, which is then open again, or else null. */

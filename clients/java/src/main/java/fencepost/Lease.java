@@ -7,6 +7,7 @@ import java.util.OptionalLong;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /**
@@ -22,8 +23,8 @@ public class Lease implements AutoCloseable {
     final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
     /** Whether a job's task is inside a {@link FencepostLock} on this lease, and so relies on it. */
     volatile boolean isEnteredByTask;
-    /** Null unless the lease must outlast the transaction that has taken it. */
-    volatile KeptLocks.Hold transaction;
+    /** What {@link KeptLocks#watch} has returned, or null. */
+    volatile BooleanSupplier staysForCommit;
     /** Whether {@link #check} or the callback has told the holder of a loss. */
     volatile boolean hasReportedLoss;
     /** The fields by which requests name the lease. */
@@ -109,15 +110,15 @@ public class Lease implements AutoCloseable {
      * calls do nothing, and neither does a call while a job's task has entered this lock through
      * {@link Fencepost#reentrant}.
      *
-     * <p>If the transaction of Spring that took the lock has yet to commit, the lock stays held until that
-     * transaction ends, unless you have set {@link Options#inTransaction}.
+     * <p>Inside a transaction of Spring that has yet to commit, the lock stays held until that transaction ends,
+     * unless you have set {@link Options#inTransaction}.
      *
      * @throws LeaseLostException if the lease was lost earlier, so that someone else may have held the lock; with
      *     {@link Options#checkManually}, that is only logged
      */
     @Override
     public void close() {
-        boolean staysHeld = isEnteredByTask || transaction != null && transaction.keepsLocks();
+        boolean staysHeld = isEnteredByTask || staysForCommit != null && staysForCommit.getAsBoolean();
         LeaseLostException loss = staysHeld ? null : endWork();
         if (loss != null) {
             throw loss;

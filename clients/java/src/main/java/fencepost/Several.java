@@ -8,6 +8,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.BooleanSupplier;
 import java.util.function.Consumer;
 
 /**
@@ -31,8 +32,8 @@ public final class Several implements AutoCloseable {
     private final Options options;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
     private final LossInterrupt interrupt = new LossInterrupt();
-    /** Null unless the locks must outlast the transaction that has taken them. */
-    private volatile KeptLocks.Hold transaction;
+    /** What {@link KeptLocks#watch} has returned. */
+    private volatile BooleanSupplier staysForCommit;
 
     // The monitor guards these.
     /** While this is false, a loss interrupts the wait for the remaining locks, whatever the options say. */
@@ -71,7 +72,7 @@ public final class Several implements AutoCloseable {
                 several.leases.forEach(Lease::workStaysOnThread);
             }
             several.check();
-            several.transaction = locks.kept.watch(several, several.held(), options, several::end);
+            several.staysForCommit = locks.kept.watch(several, several.held(), options, several::end);
             return several;
         } catch (InterruptedException interrupted) {
             boolean isFromLoss = several.interrupt.isSent();
@@ -115,7 +116,7 @@ public final class Several implements AutoCloseable {
     /** Releases all the locks, and treats a loss or an open transaction as {@link Lease#close} does. */
     @Override
     public void close() {
-        LeaseLostException loss = transaction != null && transaction.keepsLocks() ? null : end();
+        LeaseLostException loss = staysForCommit.getAsBoolean() ? null : end();
         if (loss != null && options.checksManually()) {
             Lease.warnOfLoss(loss);
         } else if (loss != null) {

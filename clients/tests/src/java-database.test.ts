@@ -14,12 +14,17 @@ const JDBC = ["spring/HikariCP.jar", "spring/slf4j-api.jar", "spring/slf4j-nop.j
 const SPRING = ["spring/*", "hibernate/*"];
 
 const WITH_BOTH = {
+  "LossChecks.workThatWaitsForItself": "a loss ends fenced work that waits for its own row",
+  "LossChecks.lossAfterCall": "a loss after fenced leaves the connection to its next user",
+  "LossChecks.stop": "a leader that is told to stop can still commit",
   "FencedStepChecks.requests": "fenced needs three requests for any number of rows",
   "FencedStepChecks.cuts": "the database agrees with the outcome of fenced, wherever its connection is cut",
   "FencedRecipes.tenants": "the manual's setup keeps tenants apart behind PgBouncer",
 };
 
 const WITH_JDBC = {
+  "LossChecks.pendingWork": "a loss frees the rows of fenced work that is still pending",
+  "OtherSpringChecks.renamedMembers": "the client warns of a Spring that lacks one of the private names it reads",
   "FencedStepChecks.keys": "fenced finds a row by every type of key that the driver knows",
   "FencedStepChecks.driverOptions": "fenced works with the driver's other modes, and keeps the isolation level",
   "FencedStepChecks.oldTable": "fenced refuses a table that lacks the functions, and names the command",
@@ -49,6 +54,8 @@ const WITH_JDBC = {
 };
 
 const WITH_SPRING = {
+  "OrmLossChecks.pendingWork": "a loss frees the rows of pending work with JdbcTemplate, Hibernate and EclipseLink",
+  "OrmLossChecks.lossAfterFailedCallback": "a loss after Spring's rollback leaves the connection to its next user",
   "LockWaitChecks.overlaps": "transaction locks that overlap on one connection each get their own answer",
   "LockWaitChecks.driverTimeouts": "fenced and a transaction lock wait longer than the driver's timeouts",
   "LockWaitChecks.springTimeout": "the timeout of Spring's transaction ends the wait for a transaction lock",

@@ -104,7 +104,9 @@ final class FencedCall {
             throws E, SQLException, InterruptedException {
         PendingInterrupt interrupt = new PendingInterrupt();
         // The turn ends first, so that a listener after the transaction can use the lease.
-        try (Transaction transaction = beginWhenFree(turn); turn) {
+        try (Transaction transaction = beginWhenFree(turn);
+                turn;
+                LossAbort abort = new LossAbort(held, transaction)) {
             Connection connection = transaction.connection();
             WorkConnection guarded = new WorkConnection(connection, steps);
             transaction.bypassCache(rows.stream().map(row -> row.table).distinct().toList());
@@ -120,6 +122,7 @@ final class FencedCall {
                 checkRows(connection);
                 // On a virtual thread, an interrupt closes JDBC's socket, which would hide the outcome of the commit.
                 held.interrupt().postpone();
+                abort.disarm(); // so would the abort
                 checkLease();
                 turn.close();
             });

@@ -94,7 +94,8 @@ public final class Fencepost implements AutoCloseable {
     /**
      * Takes the locks of {@code rows}, runs {@code work} in a PostgreSQL transaction, and commits only if no newer
      * holder has reached any of those rows. Name each row that a lock protects, even if the work only reads it. If the
-     * call returns, the work is committed, even if a lease has ended just afterwards. A loss interrupts nothing.
+     * call returns, the work is committed, even if a lease has ended just afterwards. A loss interrupts nothing,
+     * but it closes the transaction's connection, so that the next holder need not wait for your work.
      *
      * <p>To write under a lease that you already hold, pass it in {@link Options#lease(Lease)}. To choose a tenant or a
      * role, use {@link Options#setup}.

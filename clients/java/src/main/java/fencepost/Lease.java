@@ -4,7 +4,9 @@ import com.google.gson.JsonObject;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.OptionalLong;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BooleanSupplier;
@@ -27,6 +29,8 @@ public class Lease implements AutoCloseable {
     volatile BooleanSupplier staysForCommit;
     /** Whether {@link #check} or the callback has told the holder of a loss. */
     volatile boolean hasReportedLoss;
+    /** A loss runs these in the background, whatever the options say. */
+    final Set<Runnable> lossListeners = ConcurrentHashMap.newKeySet();
     /** The fields by which requests name the lease. */
     final JsonObject identity;
 
@@ -151,6 +155,7 @@ public class Lease implements AutoCloseable {
                         unlist();
                         endOfThreadHold.complete(null);
                     }
+                    lossListeners.forEach(endpoint.state.clock::reportLoss);
                     if (callback != null) {
                         endpoint.state.clock.reportLoss(() -> {
                             hasReportedLoss = true;

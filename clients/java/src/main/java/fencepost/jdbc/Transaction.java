@@ -29,6 +29,9 @@ public interface Transaction extends AutoCloseable {
     /** Makes an ORM read these tables from the database. Call it when nobody else can change the work's rows. */
     default void bypassCache(List<String> tables) {}
 
+    /** Runs {@code callback} before a framework ends the transaction, which can give the connection back at once. */
+    default void beforeEnd(Runnable callback) {}
+
     /**
      * Sends the writes that a framework has held back, runs the checks, and commits. Returns only if the transaction
      * has committed, and throws {@code CommitUnknownException} if it may have.

@@ -14,8 +14,8 @@ final class SpringManager implements Framework.Manager {
     private static final int COMMITTED = 0;
     private static final int ROLLED_BACK = 1;
     private static final int UNKNOWN = 2;
-    /** The number of callbacks that our commit always registers. Any further callback is the program's. */
-    private static final int OWN_CALLBACKS = 2;
+    /** The number of callbacks that fenced always registers. Any further callback is the program's. */
+    private static final int OWN_CALLBACKS = 3;
 
     private final DataSource pool;
     private final Spring spring;
@@ -130,6 +130,11 @@ final class SpringManager implements Framework.Manager {
         @Override
         public Connection connection() {
             return connection;
+        }
+
+        @Override
+        public void beforeEnd(Runnable callback) {
+            spring.synchronize("beforeCompletion", unused -> callback.run());
         }
 
         @Override

@@ -13,6 +13,7 @@ import fencepost.Fencepost;
 import fencepost.FencepostException;
 import fencepost.OnceKeys;
 import fencepost.Options;
+import fencepost.Several;
 import fencepost.TransactionLock;
 import fencepost.TransactionWork;
 import java.io.BufferedReader;
@@ -20,6 +21,8 @@ import java.io.IOException;
 import java.io.InputStreamReader;
 import java.io.PrintStream;
 import java.lang.reflect.Proxy;
+import java.nio.file.Files;
+import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
@@ -27,15 +30,17 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Map;
+import java.util.logging.Logger;
 import javax.sql.DataSource;
 
 /**
  * Makes the calls of tests/database-cases with plain JDBC, for ../src/database-callers.ts. It reads a case from each
- * line, and prints the steps that the test must take, each loss, and the ending.
+ * line, and prints the steps that the test must take, each loss and wait, and the ending.
  */
 class DatabaseCaller {
     private static final BufferedReader INPUT = new BufferedReader(new InputStreamReader(System.in, UTF_8));
     private static final PrintStream OUTPUT = new PrintStream(System.out, true, UTF_8);
+    private static final Logger LOG = Logger.getLogger("fencepost");
     private static final IOException OWN_ERROR = new IOException("the work has failed");
 
     final HikariDataSource pool = new HikariDataSource();
@@ -50,6 +55,12 @@ class DatabaseCaller {
         locks = Fencepost.builder(args[1]).token(args[2]).build();
         pool.setJdbcUrl(args[3]);
         pool.setMaximumPoolSize(1); // so that a leak hangs the next case
+        LOG.setFilter(line -> {
+            if (line.getMessage().contains("is waiting")) {
+                OUTPUT.println("{\"isWaiting\":true}");
+            }
+            return true;
+        });
     }
 
     public static void main(String[] args) throws Exception {
@@ -115,11 +126,33 @@ class DatabaseCaller {
         return given.has("rows") ? runFenced(given) : runLock(given);
     }
 
-    private JsonObject runFenced(JsonObject given) {
+    private JsonObject runFenced(JsonObject given) throws Exception {
         List<FencedRow> rows = new ArrayList<>();
         given.getAsJsonArray("rows").forEach(row -> rows.add(rowOf(row.getAsJsonObject())));
-        Options options = Options.tryOnce().ttl(Duration.ofMillis(given.get("ttlMs").getAsLong()))
+        Options options = Options.waitAtMost(Duration.ofMillis(given.has("wait_ms") ? millis(given, "wait_ms") : 0));
+        Options ofLocks = options.ttl(Duration.ofMillis(millis(given, "ttlMs")))
                 .onLoss(loss -> OUTPUT.println("{\"isLost\":true}"));
+
+        List<String> names = strings(given, "locks");
+        try (Several passed = given.has("passes_lease") ? locks.several(names, ofLocks) : null) {
+            options = passed == null ? ofLocks : options.lease(passed);
+            if (given.has("setup")) {
+                options = options.setup(db -> Shop.ask(db, given.get("setup").getAsString()));
+            }
+            if (given.has("blocker")) {
+                OUTPUT.println("{\"block\":\"" + (passed == null ? "" : passed.fence(names.get(0))) + "\"}");
+                INPUT.readLine();
+            }
+
+            long began = System.nanoTime();
+            JsonObject ending = callFenced(given, rows, options);
+            ending.addProperty("tookMs", (System.nanoTime() - began) / 1_000_000);
+            ending.addProperty("leftInSession", leftInSession());
+            return ending;
+        }
+    }
+
+    private JsonObject callFenced(JsonObject given, List<FencedRow> rows, Options options) {
         try {
             if (new JsonPrimitive("open_transaction").equals(given.get("given"))) {
                 inTransaction(open -> {
@@ -136,6 +169,21 @@ class DatabaseCaller {
         } catch (Exception error) {
             return ending(error);
         }
+    }
+
+    private String leftInSession() throws IOException, SQLException {
+        JsonObject cases = JsonParser.parseString(Files.readString(Path.of("database-cases.json"))).getAsJsonObject();
+        try (Connection connection = pool.getConnection()) {
+            return Shop.ask(connection, cases.get("left_in_session").getAsString());
+        }
+    }
+
+    private static long millis(JsonObject given, String field) {
+        return given.get(field).getAsLong();
+    }
+
+    private static List<String> strings(JsonObject given, String field) {
+        return given.getAsJsonArray(field).asList().stream().map(JsonElement::getAsString).toList();
     }
 
     void take(JsonObject step, Connection connection) throws Exception {
@@ -157,8 +205,7 @@ class DatabaseCaller {
     }
 
     private JsonObject runLock(JsonObject given) throws Exception {
-        List<String> names = given.getAsJsonArray("names").asList().stream().map(JsonElement::getAsString).toList();
-        TransactionLock plain = TransactionLock.of(names);
+        TransactionLock plain = TransactionLock.of(strings(given, "names"));
         TransactionLock lock = given.has("namespace") ? plain.namespace(given.get("namespace").getAsString()) : plain;
         String begin = given.get("begin").isJsonNull() ? "" : given.get("begin").getAsString();
 

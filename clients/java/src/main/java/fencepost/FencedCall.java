@@ -19,10 +19,9 @@ import javax.sql.DataSource;
 final class FencedCall {
     /** How often the advance is repeated after a deadlock or a serialization failure. */
     private static final int CONFLICT_RETRIES = 4;
-    /**
-     * How long one attempt waits for a locked row. The first always does, since the last holder may just be committing.
-     * Longer attempts would use up the timeout of a framework's transaction, and overlook a loss.
-     */
+    /** Every call waits this long for a locked row, since the last holder may just be committing. */
+    private static final long MIN_WAIT_MS = 1000;
+    /** Longer attempts to get a row would use up the timeout of a framework's transaction, and overlook a loss. */
     private static final long ATTEMPT_MS = 1000;
 
     private final DataSource pool;
@@ -68,7 +67,7 @@ final class FencedCall {
         held = own == null ? options.lease() : own.held();
         try (Turn turn = own == null ? Turn.of(held, pool) : Turn.NONE) {
             steps = new FencedSteps(rows, held, own == null, options.setup());
-            turn.await(ATTEMPT_MS, this::remainingMs);
+            turn.await(MIN_WAIT_MS, this::remainingMs);
             return commit(turn, work);
         } catch (Exception error) {
             errors.throwIfExplained(error, own == null ? held.poll() : own.end());
@@ -135,8 +134,9 @@ final class FencedCall {
 
     /** Repeats {@link #begin} while a row is locked, and returns the work's transaction. */
     private Transaction beginWhenFree(Turn turn) throws SQLException, InterruptedException {
+        Stopwatch waited = new Stopwatch();
         long waitMs = ATTEMPT_MS;
-        boolean hasWaited = false;
+        boolean hasWarned = false;
         int conflicts = 0;
         while (true) {
             checkLease();
@@ -151,15 +151,24 @@ final class FencedCall {
                     errors.throwIfAdvanceExplains(error, held);
                     throw error;
                 }
-                turn.refuseWaitForItself(error);
-                waitMs = Math.min(remainingMs(), ATTEMPT_MS);
+                turn.refuseWaitForItself(this::awaitTurnBriefly);
+
+                long waitedMs = waited.elapsedMs();
+                waitMs = Math.min(Math.max(remainingMs(), MIN_WAIT_MS - waitedMs), ATTEMPT_MS);
                 if (waitMs <= 0) {
                     throw errors.busy(error);
-                } else if (!hasWaited) {
+                } else if (!hasWarned && waitedMs >= MIN_WAIT_MS) {
                     Log.warn("fenced is waiting, because " + errors.busy(error).getMessage());
+                    hasWarned = true;
                 }
-                hasWaited = true;
+                steps.repeatAfter(waitedMs);
             }
+        }
+    }
+
+    private void awaitTurnBriefly() throws SQLException {
+        try (Transaction transaction = newTransaction()) {
+            steps.awaitTurnBriefly(transaction.connection());
         }
     }
 

@@ -11,28 +11,26 @@ import java.util.Optional;
  * @param takesLocks whether the call takes its own locks, so that a repetition gets a new fence
  */
 record FencedErrors(List<FencedRow> rows, boolean takesLocks) {
-    private static final String NOT_STRICT = " is not a strict table";
-
     StaleException stale(String code, String reason, Throwable cause) {
         String advice = takesLocks ? "you can repeat the call" : "stop the work under this lease, or take a new one";
         return new StaleException(code, reason, advice, cause);
     }
 
-    /** The server names the lock in the error's detail, which the driver prints on a line of its own. */
+    /** The server names the lock in the error's detail. */
     BusyException busy(SQLException error) {
-        String lock = rows.stream().map(row -> row.lock)
-                .filter(name -> (error.getMessage() + "\n").contains(": " + name + "\n"))
-                .findFirst().orElse(rows.get(0).lock);
+        String lock = Jdbc.fieldOf(error, "getDetail").orElse(rows.get(0).lock);
         return new BusyException(Jdbc.messageOf(error) + "; set idle_in_transaction_session_timeout, so that the "
                 + "server ends the transactions of paused holders", lock, null);
     }
 
     void throwIfAdvanceExplains(SQLException error, HeldLocks held) throws InterruptedException {
         String reason = Jdbc.messageOf(error);
+        // A user's trigger can lack a function too. Our function's name is the same in every locale.
         if (Jdbc.has(error, "42883") && reason.contains("fencepost_advance_rows")) {
-            throw notStrict(rows.get(0).table + NOT_STRICT + " of this release, or is not on the search_path", error);
+            throw notStrict(rows.get(0).table + " is not a strict table of this release, or is not on the search_path",
+                    "run `fencepost fence-table --strict " + rows.get(0).table + "`", error);
         } else if (Jdbc.has(error, "FP014")) {
-            throw notStrict(reason, error);
+            throw notStrict(error);
         } else if (Jdbc.has(error, "FP015", "3F000")) {
             throw new InvalidRequestException(reason + ", so the work has not run; use a unique key, and name the "
                     + "table and its columns as the database spells them, and not as your ORM does", error);
@@ -54,7 +52,7 @@ record FencedErrors(List<FencedRow> rows, boolean takesLocks) {
         } else if (Jdbc.has(error, "FP016")) {
             throw endedByWork(error);
         } else if (Jdbc.has(error, "FP014")) {
-            throw notStrict(Jdbc.messageOf(error), error);
+            throw notStrict(error);
         }
     }
 
@@ -90,9 +88,13 @@ record FencedErrors(List<FencedRow> rows, boolean takesLocks) {
                 + "leave the commit to fenced", cause);
     }
 
-    private static InvalidRequestException notStrict(String reason, SQLException cause) {
-        String table = reason.split(NOT_STRICT)[0];
-        return new InvalidRequestException(reason + ", so nothing was committed; run `fencepost fence-table --strict "
-                + table + "`, or call FencepostSchema.of(url).fenceTable in a migration", cause);
+    private static InvalidRequestException notStrict(SQLException error) {
+        String advice = Jdbc.fieldOf(error, "getHint").orElse("run `fencepost fence-table --strict` on that table");
+        return notStrict(Jdbc.messageOf(error), advice, error);
+    }
+
+    private static InvalidRequestException notStrict(String reason, String advice, SQLException cause) {
+        return new InvalidRequestException(reason + ", so nothing was committed; call FencepostSchema's fenceTable in "
+                + "a migration, or " + advice, cause);
     }
 }

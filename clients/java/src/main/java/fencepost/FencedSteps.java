@@ -10,7 +10,9 @@ import java.sql.SQLException;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
+import java.util.Set;
 import java.util.UUID;
+import java.util.stream.Collectors;
 
 /** Calls the three functions that come with a strict table: the advance, the start of the work, and the check. */
 final class FencedSteps {
@@ -25,6 +27,7 @@ final class FencedSteps {
     private final String schema;
     /** Null if there is none. */
     private final TransactionSetup setup;
+    private String advanceRows = Sql.ADVANCE_ROWS;
     /** What the advance has returned. */
     private String advanced;
 
@@ -37,15 +40,15 @@ final class FencedSteps {
         for (FencedRow row : rows) {
             JsonObject key = new JsonObject();
             row.key.forEach((column, value) -> key.addProperty(column, textOf(value)));
-            JsonObject entry = new JsonObject();
-            entry.addProperty("lock", row.lock);
-            entry.addProperty("fence", held.fence(row.lock));
+            JsonObject entry = entryOf(held, row.lock);
             entry.addProperty("table", row.table);
             entry.add("key", key);
             entry.addProperty("column", row.column);
             entry.addProperty("missing_ok", row.mayBeMissing);
             entries.add(entry);
         }
+        Set<String> named = rows.stream().map(row -> row.lock).collect(Collectors.toSet());
+        held.names().stream().filter(lock -> !named.contains(lock)).forEach(lock -> entries.add(entryOf(held, lock)));
         call.add("rows", entries);
         call.addProperty("shares_lease", sharesLease);
         call.addProperty("can_ask_store", true);
@@ -62,7 +65,7 @@ final class FencedSteps {
     void advanceAndBeginWork(Connection connection, long waitMs) throws SQLException, InterruptedException {
         limitWait(connection, waitMs);
         String script = String.join("; ",
-                READ_COMMITTED, withCall(Sql.ADVANCE_ROWS), "COMMIT", "BEGIN", withCall(Sql.BEGIN_WORK));
+                READ_COMMITTED, withCall(advanceRows), "COMMIT", "BEGIN", withCall(Sql.BEGIN_WORK));
         List<Object> values = values();
         values.addAll(values());
         advanced = InterruptibleQuery.run(connection, script, values).get("advanced");
@@ -75,8 +78,21 @@ final class FencedSteps {
             Jdbc.query(connection, READ_COMMITTED, List.of());
         }
         setUp(connection);
-        advanced = InterruptibleQuery.run(connection, withCall(Sql.ADVANCE_ROWS), values()).get("advanced");
+        advanced = InterruptibleQuery.run(connection, withCall(advanceRows), values()).get("advanced");
         connection.commit();
+    }
+
+    /** Makes the next advance count the time of those that have met a locked row against the user's lock_timeout. */
+    void repeatAfter(long waitedMs) {
+        advanceRows = Sql.ADVANCE_AGAIN;
+        call.addProperty("waited_ms", waitedMs);
+    }
+
+    /** It touches no row, so it can be busy only because another call under the lease has the turn. */
+    void awaitTurnBriefly(Connection connection) throws SQLException {
+        setUp(connection);
+        call.addProperty("wait_ms", 1);
+        Jdbc.query(connection, withCall(Sql.BEGIN_WORK), values());
     }
 
     /** Shows the fences to the tables, and makes the server refuse a commit before the check. */
@@ -89,6 +105,13 @@ final class FencedSteps {
     boolean check(Connection connection) throws SQLException {
         return Jdbc.query(connection, Sql.CHECK_ROWS.replace("{schema}", schema), List.of(advanced))
                 .get("doubts") == null;
+    }
+
+    private static JsonObject entryOf(HeldLocks held, String lock) {
+        JsonObject entry = new JsonObject();
+        entry.addProperty("lock", lock);
+        entry.addProperty("fence", held.fence(lock));
+        return entry;
     }
 
     private void setUp(Connection connection) throws SQLException {

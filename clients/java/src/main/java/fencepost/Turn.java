@@ -1,6 +1,7 @@
 package fencepost;
 
 import fencepost.jdbc.Jdbc;
+import fencepost.jdbc.Transaction;
 import java.sql.SQLException;
 import java.util.Map;
 import java.util.WeakHashMap;
@@ -57,10 +58,17 @@ final class Turn implements AutoCloseable {
         }
     }
 
-    /** Only the server can tell that two pools lead to one database. {@code busy} is its error after a wait. */
-    void refuseWaitForItself(SQLException busy) {
-        if (isNested && Jdbc.messageOf(busy).contains("another fenced call")) {
-            throw nested(lock, busy);
+    /** Only the server can tell that two pools lead to one database. {@code askForTurn} fails if that is taken. */
+    void refuseWaitForItself(Transaction.Statements askForTurn) throws SQLException, InterruptedException {
+        try {
+            if (isNested) {
+                askForTurn.run();
+            }
+        } catch (SQLException error) {
+            if (Jdbc.has(error, "FP017")) {
+                throw nested(lock, error);
+            }
+            throw error;
         }
     }
 

@@ -122,9 +122,22 @@ public final class Jdbc {
         return withStates(error).map(SQLException::getSQLState).anyMatch(List.of(states)::contains);
     }
 
-    /** The driver puts the severity before the server's message, and the details after it. */
+    /** Returns the server's message, without the severity and the details that the driver adds. */
     public static String messageOf(SQLException error) {
-        return String.valueOf(error.getMessage()).replaceFirst("(?s)^.*?ERROR: ", "").split("\n")[0];
+        return fieldOf(error, "getMessage").orElse(String.valueOf(error.getMessage()).split("\n")[0]);
+    }
+
+    /** Calls a getter of pgjdbc's ServerErrorMessage. The result is empty with another driver, or without the field. */
+    public static Optional<String> fieldOf(SQLException error, String getter) {
+        // The error of a batch has the server's as its cause.
+        return withStates(error).flatMap(each -> {
+            try {
+                Object fields = each.getClass().getMethod("getServerErrorMessage").invoke(each);
+                return Stream.ofNullable(fields == null ? null : fields.getClass().getMethod(getter).invoke(fields));
+            } catch (ReflectiveOperationException notFromServer) {
+                return Stream.empty();
+            }
+        }).map(String::valueOf).findFirst();
     }
 
     /** Whether the server has refused a commit, which is then certainly rolled back. */

@@ -99,6 +99,11 @@ describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
     assert.deepEqual(stderr.match(/(?<=CREATE INDEX CONCURRENTLY ON )\S+/g), ['"fencepost_requests"']);
   });
 
+  it("java: a table becomes strict inside a migration's transaction, with the server's warnings (SchemaChecks.inMigration)", async (test) => {
+    const { stderr } = await runCheck(test, "SchemaChecks.inMigration", { libraries: JDBC });
+    assert.deepEqual(stderr.match(/^WARNING: .*/gm)?.map((line) => line.includes("touch")), [true], stderr);
+  });
+
   it("java: a result that cannot be stored gets a warning with its call and the line to write (TransactionOnceChecks.resultsThatCannotBeStored)", async (test) => {
     const { stderr } = await runCheck(test, "TransactionOnceChecks.resultsThatCannotBeStored", { libraries: JDBC });
     const warning = /^WARNING: .*cannot be stored.* at \w+\.resultsThatCannotBeStored\(.*"return new Receipt/gm;

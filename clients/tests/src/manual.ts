@@ -1,4 +1,4 @@
-// Runs examples of docs/languages/node.md and docs/languages/java.md as they are printed.
+// Runs examples of docs/languages/node.md and the pages for Java as they are printed.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

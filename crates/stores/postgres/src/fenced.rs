@@ -3,6 +3,7 @@
 //! A fenced table has a column with the newest fence that each row has seen. The triggers of a [`StrictTable`]
 //! check every write against it, whichever driver or ORM sends it.
 
+mod script;
 mod strict;
 #[doc(hidden)]
 pub mod survey;
@@ -15,7 +16,7 @@ use fencepost_core::{
 };
 use tokio_postgres::{GenericClient, Row, error::SqlState};
 
-use self::strict::quoted;
+use self::script::quoted;
 pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::session::Parameter;
 

@@ -20,6 +20,13 @@
 //! **The triggers of a move between partitions pass notes in a setting**, one for each depth of triggers. PostgreSQL
 //! does not tell them that a delete and an insert belong together. Rejected: a list of the moved rows, whose cost is
 //! quadratic.
+//!
+//! **An installed function changes only in ways that older hosts leave alone**, because hosts fence their tables at every
+//! start. Those of 0.3.0 replace any source that differs from their own, even in a comment. So while they are supported,
+//! a changed function needs a new name, such as `fencepost_check_rows_v2`, and the old one stays. From 0.4.0 on, a host also
+//! leaves a function alone whose source begins with `-- Revision N`, which no source of this release does. A trigger
+//! function with that line must keep its lines `seen := OLD.…;` and `declared := …;`, by which older hosts know its
+//! column and lock. Rejected: a revision in today's sources, which hosts of 0.3.0 would remove at each start.
 
 use fencepost_core::{
     clock::BootClock,
@@ -28,6 +35,7 @@ use fencepost_core::{
     url::StoreUrl,
 };
 
+use super::script::{self, literal};
 use crate::{
     config::PostgresConfig,
     connection::Connection,
@@ -41,8 +49,6 @@ pub const NO_FENCE: &str = "FP010";
 /// The SQLSTATE of a write that a strict table rejected because the row belongs to another lock, or because the table
 /// has a [declared lock](StrictTable::lock) and the fence names none.
 pub const WRONG_LOCK: &str = "FP011";
-
-const FIND_RELATIVES: &str = include_str!("../sql/strict_relatives.sql");
 
 /// A table whose triggers reject every `INSERT`, `UPDATE` and `DELETE` that has a stale fence or none.
 ///
@@ -112,36 +118,7 @@ impl StrictTable {
     /// Returns the SQL that adds the column, the triggers and their side tables, for your own migration tool. It is
     /// safe to repeat, since it upgrades an older installation and takes no lock on a table that is up to date.
     pub fn install_statements(&self) -> Vec<String> {
-        vec![block(&format!(
-            include_str!("../sql/strict_table.sql"),
-            table = literal(&self.table),
-            column = literal(&self.column),
-            old_lock = literal(&self.lock_of("OLD")),
-            new_lock = literal(&self.lock_of("NEW")),
-            lock_columns = self.lock_columns(),
-            keeps_lock = self.keeps_lock,
-            kept_lock = include_str!("../sql/strict_kept_lock.sql"),
-            is_up_to_date = include_str!("../sql/strict_is_up_to_date.sql"),
-            relatives = FIND_RELATIVES,
-            functions = include_str!("../sql/strict_functions.sql"),
-            fenced_functions = format_args!(
-                include_str!("../sql/strict_fenced_functions.sql"),
-                schemas = self.find_schemas("target"),
-                advance = include_str!("../sql/fenced_advance.sql"),
-                begin = include_str!("../sql/fenced_begin.sql"),
-                check = include_str!("../sql/fenced_check.sql"),
-                describe = include_str!("../sql/fenced_describe.sql"),
-                judge = include_str!("../sql/fenced_judge.sql"),
-                own = include_str!("../sql/fenced_own.sql"),
-                rows = include_str!("../sql/fenced_rows.sql"),
-            ),
-            owners = include_str!("../sql/strict_owners.sql"),
-            trigger = format_args!(
-                include_str!("../sql/strict_trigger.sql"),
-                earlier_fences = include_str!("../sql/strict_earlier_fences.sql"),
-            ),
-            warnings = self.find_warnings("target"),
-        ))]
+        vec![script::install(self)]
     }
 
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
@@ -150,11 +127,7 @@ impl StrictTable {
     /// stale writes until you fence it again. The SQL fails for a partition or child of a strict table, because the
     /// parent would lose its checks too. You can drop such a table without this step.
     pub fn removal_statements(&self) -> Vec<String> {
-        vec![block(&format!(
-            include_str!("../sql/strict_table_removal.sql"),
-            table = literal(&self.table),
-            relatives = FIND_RELATIVES
-        ))]
+        vec![script::removal(self)]
     }
 
     /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
@@ -166,14 +139,14 @@ impl StrictTable {
     /// # Errors
     /// The error's [kind](fencepost_core::error::ErrorKind) is `Misconfigured` if the table is missing, has no primary
     /// key, or has a fence column that is not a `bigint`. The same goes for a partition, for a change that would
-    /// replace the checks of a parent or child, and if an unrelated role owns a function or side table that the table
-    /// would use. It is `Unavailable` if the table stays busy. Connecting can fail as in `Locks::open`.
+    /// replace the checks of a parent, a child or a newer release, and if an unrelated role owns a function or side table
+    /// that the table would use. It is `Unavailable` if the table stays busy. Connecting can fail as in `Locks::open`.
     ///
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
         let target = format!("pg_catalog.to_regclass({})", literal(&self.table));
-        let query = self.find_warnings(&target);
+        let query = script::find_warnings(self, &target);
         let warnings = run(&url, |session| async move {
             let warnings = session.query_text(&query, &[]).await?;
             session.script(&self.install_statements().join(";\n")).await.map(|()| warnings)
@@ -210,36 +183,6 @@ impl StrictTable {
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn remove(&self, url: StoreUrl) -> Result<(), Error> {
         run(&url, |session| async move { session.script(&self.removal_statements().join(";\n")).await }).await
-    }
-
-    /// The names of the columns in the declared lock, as a list of strings.
-    fn lock_columns(&self) -> String {
-        let parts = self.lock.iter().flat_map(|lock| lock.parts(|_| String::new(), literal));
-        parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
-    }
-
-    /// An expression for the declared lock of a row. It is null if there is none, or if one of its columns is null.
-    fn lock_of(&self, row: &str) -> String {
-        let Some(lock) = &self.lock else { return "NULL::text".to_owned() };
-        let parts = lock.parts(literal, |column| format!("{row}.{}::text", quoted(column)));
-        format!("(({}) COLLATE \"C\")", parts.join(" || "))
-    }
-
-    /// Takes an SQL expression for the table's id.
-    fn find_warnings(&self, target: &str) -> String {
-        // The catalog stores the text of a trigger's condition as a list of bytes.
-        let advancing: Vec<_> = "fencepost.advancing".bytes().map(|byte| byte.to_string()).collect();
-        format!(
-            include_str!("../sql/strict_warnings.sql"),
-            target = target,
-            schemas = self.find_schemas(target),
-            advancing = advancing.join(" "),
-        )
-    }
-
-    /// Takes an SQL expression for the table's id.
-    fn find_schemas(&self, target: &str) -> String {
-        format!(include_str!("../sql/strict_schemas.sql"), target = target, column = literal(&self.column))
     }
 }
 
@@ -280,17 +223,4 @@ fn table_error(failure: Failure) -> Error {
         _ => failure,
     };
     failure.error(Operation::Update, None)
-}
-
-pub(super) fn quoted(name: &str) -> String {
-    format!("\"{}\"", name.replace('"', "\"\""))
-}
-
-fn block(body: &str) -> String {
-    format!("DO $fencepost$\n{body}$fencepost$")
-}
-
-/// Quotes text as an SQL string. The result has no dollar sign, so a name cannot end the [`block`] around it.
-fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', r"\\").replace('\'', "''").replace('$', r"\x24"))
 }

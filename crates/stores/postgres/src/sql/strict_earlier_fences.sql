@@ -12,17 +12,17 @@
             offered bigint;
             is_overtaken boolean;
         BEGIN
-            INSERT INTO %6$s AS former SELECT %4$s, saved.lock, max(saved.fence) FROM (VALUES
+            INSERT INTO @former@ AS former SELECT @old_key@, saved.lock, max(saved.fence) FROM (VALUES
                 (leaving, coalesce(owner, declared, E'\tunnamed'), seen),
                 (leaving AND (kept OR buried AND owner IS DISTINCT FROM chosen), E'\tadvanced', seen),
                 (leases = '' AND chosen IS NOT NULL, E'\tunnamed', stated)
             ) AS saved (is_due, lock, fence) WHERE is_due GROUP BY saved.lock
-            ON CONFLICT (%3$s, lock) DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
+            ON CONFLICT (@key_copies@, lock) DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
 
             IF owner <> chosen AND leases <> '' THEN
                 seen := 0; -- the fences of two locks cannot be compared
             END IF;
-            FOR earlier IN SELECT lock, fence FROM %6$s WHERE %9$s LOOP
+            FOR earlier IN SELECT lock, fence FROM @former@ WHERE @is_old_key@ LOOP
                 offered := CASE
                     WHEN earlier.lock = chosen OR earlier.lock = E'\tunnamed' AND declared IS NULL THEN stated
                     WHEN earlier.lock = E'\tadvanced' AND leases = '' THEN stated
@@ -38,7 +38,7 @@
 
             -- This lease had the row before another lock wrote it, so the data that its holder has read is out of date.
             IF is_overtaken AND stated >= seen AND owner <> chosen AND NOT (buried OR advancing) AND declared IS NULL THEN
-                RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, owner
+                RAISE EXCEPTION 'this row of % belongs to the lock %', TG_TABLE_NAME, owner
                     USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
                     HINT = 'that lock has written the row since yours did. Protect each row with one lock.';
             END IF;

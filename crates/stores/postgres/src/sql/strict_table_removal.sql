@@ -29,7 +29,7 @@ BEGIN
     INTO installed FROM pg_trigger WHERE tgrelid = ANY (relatives.family) AND tgfoid = to_regprocedure(tombstones || '()');
     IF installed.checks_rows AND relatives.outsider IS NULL THEN
         EXECUTE format('DROP FUNCTION %1$s() CASCADE; DROP TABLE IF EXISTS %1$s, %2$s',
-            tombstones, regexp_replace(tombstones, '(\."?fencepost_)deleted_', '\1former_'));
+            tombstones, regexp_replace(tombstones, '([.]"?fencepost_)deleted_', E'\\1former_'));
     ELSIF installed.drop_triggers IS NOT NULL THEN
         EXECUTE installed.drop_triggers;
     END IF;

@@ -16,7 +16,7 @@ DECLARE
     keeping   boolean; -- the same after the write
     recorded  text;    -- the lock in the row's record, which does not count once the fence is reset
     recording boolean; -- whether an update changes that record
-    moved     boolean := TG_WHEN = 'AFTER' AND TG_OP = 'UPDATE' AND record_image_ne(ROW(%4$s), ROW(%5$s));
+    moved     boolean := TG_WHEN = 'AFTER' AND TG_OP = 'UPDATE' AND record_image_ne(ROW(@old_key@), ROW(@new_key@));
     origin    record;  -- the tombstone at the old key of a row that has moved
     note      text;    -- from the previous trigger of a move between partitions
     place     tid;
@@ -27,7 +27,7 @@ BEGIN
     END IF;
     head := split_part(current_setting('fencepost.fence', true), E'\n', 1);
     leases := substr(current_setting('fencepost.fence', true), length(head) + 1);
-    advancing := head LIKE '%%:advance';
+    advancing := head LIKE '%:advance';
 
     IF TG_OP = 'TRUNCATE' THEN
         IF head = txid_current() || ':bypass' THEN
@@ -37,18 +37,18 @@ BEGIN
             ) THEN
                 RETURN NULL; -- the records also serve other partitions, or the table from which this one was detached
             END IF;
-            DELETE FROM %2$s;
-            DELETE FROM %6$s;
+            DELETE FROM @tombstones@;
+            DELETE FROM @former@;
             RETURN NULL;
         END IF;
         -- An older snapshot or a policy could hide rows.
         IF current_setting('transaction_isolation') = 'read committed' AND NOT row_security_active(TG_RELID) THEN
-            EXECUTE format('SELECT ctid FROM %%s LIMIT 1', TG_RELID::regclass) INTO place;
+            EXECUTE format('SELECT ctid FROM %s LIMIT 1', TG_RELID::regclass) INTO place;
             IF place IS NULL THEN
                 RETURN NULL;
             END IF;
         END IF;
-        RAISE EXCEPTION 'TRUNCATE cannot check the fences of %%', TG_TABLE_NAME
+        RAISE EXCEPTION 'TRUNCATE cannot check the fences of %', TG_TABLE_NAME
             USING ERRCODE = 'FP010', CONSTRAINT = 'fencepost_no_fence',
             HINT = 'use DELETE, or first run SELECT fencepost_bypass_fence().';
     END IF;
@@ -56,27 +56,27 @@ BEGIN
     IF (split_part(head, ':', 1) = txid_current()::text
         AND head ~ '^[0-9]+:(?:[1-9][0-9]*|bypass|(?:[1-9][0-9]*|several):(?:advance|write))$'
         AND (leases = '') = (split_part(head, ':', 3) = '')) IS NOT TRUE THEN
-        RAISE EXCEPTION 'no fence is set in this transaction, so %% rejects the %%', TG_TABLE_NAME, TG_OP
+        RAISE EXCEPTION 'no fence is set in this transaction, so % rejects the %', TG_TABLE_NAME, TG_OP
             USING ERRCODE = 'FP010', CONSTRAINT = 'fencepost_no_fence',
             HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE) after BEGIN. '
                 'For maintenance, run SELECT fencepost_bypass_fence() instead.';
     END IF;
 
     IF TG_OP <> 'INSERT' THEN
-        seen := OLD.%1$I;
-        declared := %7$s;
-        IF TG_WHEN = 'AFTER' OR head NOT LIKE '%%:bypass' THEN
-            SELECT lock, advanced INTO recorded, kept FROM %2$s WHERE %9$s AND deleted_at IS NULL;
+        seen := OLD.@fence@;
+        declared := @old_lock@;
+        IF TG_WHEN = 'AFTER' OR head NOT LIKE '%:bypass' THEN
+            SELECT lock, advanced INTO recorded, kept FROM @tombstones@ WHERE @is_old_key@ AND deleted_at IS NULL;
         END IF;
         owner := CASE WHEN seen > 0 THEN recorded END;
         chosen := coalesce(declared,
             CASE WHEN NOT advancing AND (kept OR strpos(leases, E'\n' || owner || E'\t') > 0) THEN owner END);
     ELSE
-        declared := %8$s;
+        declared := @new_lock@;
         -- The insert may generate the key, and then nobody can hold its lock. So a new row can have any lock.
         -- A generated column or another trigger can give the row its declared lock after it has got its fence.
         IF strpos(leases || E'\n',
-            E'\n' || declared || E'\t' || CASE TG_WHEN WHEN 'AFTER' THEN NEW.%1$I || E'\n' ELSE '' END) > 0
+            E'\n' || declared || E'\t' || CASE TG_WHEN WHEN 'AFTER' THEN NEW.@fence@ || E'\n' ELSE '' END) > 0
         THEN
             chosen := declared;
         END IF;
@@ -85,22 +85,22 @@ BEGIN
     -- PostgreSQL moves a row to another partition by a delete and an insert. It runs their triggers one after the other,
     -- first those before the write, and later those after it. Each one leaves a note for the next in a setting:
     -- the row's fence, `arriving`, the place of the tombstone, and `from` with that place.
-    IF %11$L IS NOT NULL AND TG_OP = 'INSERT' THEN
-        note := current_setting(%11$L || pg_trigger_depth(), true);
-        IF TG_WHEN = 'BEFORE' AND note = NEW.%1$I::text THEN
-            PERFORM set_config(%11$L || pg_trigger_depth(), 'arriving', true);
+    IF @moves@ IS NOT NULL AND TG_OP = 'INSERT' THEN
+        note := current_setting(@moves@ || pg_trigger_depth(), true);
+        IF TG_WHEN = 'BEFORE' AND note = NEW.@fence@::text THEN
+            PERFORM set_config(@moves@ || pg_trigger_depth(), 'arriving', true);
             RETURN NEW; -- the update has chosen its fence
         ELSIF TG_NARGS > 0 THEN -- the trigger `fencepost_a_move`, which runs only for rows that were `arriving`
-            PERFORM set_config(%11$L || pg_trigger_depth(), 'from ' || note, true);
+            PERFORM set_config(@moves@ || pg_trigger_depth(), 'from ' || note, true);
             RETURN NULL;
-        ELSIF note LIKE 'from (%%' THEN
-            SELECT * INTO origin FROM %2$s WHERE ctid = substr(note, 6)::tid;
+        ELSIF note LIKE 'from (%' THEN
+            SELECT * INTO origin FROM @tombstones@ WHERE ctid = substr(note, 6)::tid;
             moved := FOUND;
             owner := origin.lock;
             kept := origin.advanced;
             chosen := coalesce(owner, chosen);
         END IF;
-        note := set_config(%11$L || pg_trigger_depth(), '', true);
+        note := set_config(@moves@ || pg_trigger_depth(), '', true);
     END IF;
 
     IF leases = '' THEN
@@ -108,7 +108,7 @@ BEGIN
         chosen := owner;
         -- A fence without a name may be that of another lock, and would then lock the declared one out.
         IF stated IS NOT NULL AND declared IS NOT NULL THEN
-            RAISE EXCEPTION 'this row of %% belongs to the lock %%, and the fence names no lock', TG_TABLE_NAME, declared
+            RAISE EXCEPTION 'this row of % belongs to the lock %, and the fence names no lock', TG_TABLE_NAME, declared
                 USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
                 HINT = 'run SELECT fencepost_add_fence(LOCK, FENCE) in place of set_fence. '
                     'A client of 0.1.2 needs an upgrade.';
@@ -117,7 +117,7 @@ BEGIN
         chosen := coalesce(chosen, substr(split_part(leases, E'\t', 1), 2));
         stated := nullif(split_part(split_part(leases, E'\n' || chosen || E'\t', 2), E'\n', 1), '');
         IF stated IS NULL THEN
-            RAISE EXCEPTION 'this row of %% belongs to the lock %%', TG_TABLE_NAME, chosen
+            RAISE EXCEPTION 'this row of % belongs to the lock %', TG_TABLE_NAME, chosen
                 USING ERRCODE = 'FP011', CONSTRAINT = 'fencepost_wrong_lock',
                 HINT = 'hold that lock too, and add its fence. If the row has passed to your lock, advance it first.';
         END IF;
@@ -131,7 +131,7 @@ BEGIN
         IF TG_OP = 'UPDATE' AND NOT moved THEN
             -- Another trigger can update a new row before this one has checked the tombstone, which must then stay.
             IF recording THEN
-                INSERT INTO %2$s AS entry VALUES (%4$s, 0, NULL, chosen, keeping) ON CONFLICT (%3$s)
+                INSERT INTO @tombstones@ AS entry VALUES (@old_key@, 0, NULL, chosen, keeping) ON CONFLICT (@key_copies@)
                 DO UPDATE SET fence = 0, deleted_at = NULL, lock = chosen, advanced = keeping
                 WHERE entry.deleted_at IS NULL OR pg_trigger_depth() = 1;
             END IF;
@@ -140,31 +140,31 @@ BEGIN
 
         -- A change of the key is a delete and an insert, but the row takes its lock and its earlier fences along.
         IF TG_OP <> 'INSERT' THEN
-            INSERT INTO %2$s AS tombstone VALUES (%4$s, coalesce(stated, seen), now(), chosen, keeping)
-            ON CONFLICT (%3$s) DO UPDATE
+            INSERT INTO @tombstones@ AS tombstone VALUES (@old_key@, coalesce(stated, seen), now(), chosen, keeping)
+            ON CONFLICT (@key_copies@) DO UPDATE
             SET fence = greatest(tombstone.fence, excluded.fence), deleted_at = now(), lock = chosen, advanced = keeping
             RETURNING *, ctid INTO origin;
             IF TG_OP = 'DELETE' THEN
-                IF %11$L IS NOT NULL THEN
-                    note := set_config(%11$L || pg_trigger_depth(), origin.ctid::text, true);
+                IF @moves@ IS NOT NULL THEN
+                    note := set_config(@moves@ || pg_trigger_depth(), origin.ctid::text, true);
                 END IF;
                 RETURN NULL;
             END IF;
-            declared := %8$s;
+            declared := @new_lock@;
         END IF;
         IF moved THEN
-            INSERT INTO %6$s AS former SELECT %5$s, lock, fence, left_at FROM %6$s WHERE %10$s ON CONFLICT (%3$s, lock)
+            INSERT INTO @former@ AS former SELECT @new_key@, lock, fence, left_at FROM @former@ WHERE @is_origin_key@ ON CONFLICT (@key_copies@, lock)
             DO UPDATE SET fence = greatest(former.fence, excluded.fence), left_at = now();
         END IF;
 
         -- This check runs after the write, because only then has the insert waited for a concurrent delete of its key.
         -- Unlike a query, an upsert cannot miss a tombstone that is newer than the transaction's snapshot.
-        INSERT INTO %2$s AS tombstone VALUES (%5$s, 0, NULL, chosen, keeping) ON CONFLICT (%3$s)
+        INSERT INTO @tombstones@ AS tombstone VALUES (@new_key@, 0, NULL, chosen, keeping) ON CONFLICT (@key_copies@)
         DO UPDATE SET fence = tombstone.fence RETURNING fence, lock, advanced, ctid INTO seen, owner, kept, place;
         IF chosen IS NULL THEN
-            DELETE FROM %2$s WHERE ctid = place;
+            DELETE FROM @tombstones@ WHERE ctid = place;
         ELSIF seen > 0 OR owner IS DISTINCT FROM chosen OR kept IS DISTINCT FROM keeping THEN
-            UPDATE %2$s SET fence = 0, deleted_at = NULL, lock = chosen, advanced = keeping WHERE ctid = place;
+            UPDATE @tombstones@ SET fence = 0, deleted_at = NULL, lock = chosen, advanced = keeping WHERE ctid = place;
         END IF;
         OLD := NEW; -- the rest checks the key of `OLD`
     END IF;
@@ -173,22 +173,22 @@ BEGIN
     IF seen > 0 AND stated IS NOT NULL AND (
         owner IS DISTINCT FROM chosen
         OR leases = '' AND owner IS NOT NULL
-        OR CASE WHEN kept THEN TG_WHEN = 'AFTER' ELSE head LIKE '%%:several:%%' END
+        OR CASE WHEN kept THEN TG_WHEN = 'AFTER' ELSE head LIKE '%:several:%' END
     ) THEN
 {earlier_fences}    END IF;
 
     IF stated < seen THEN
-        RAISE EXCEPTION 'the fence %% is stale: this row of %% has seen %%', stated, TG_TABLE_NAME, seen
+        RAISE EXCEPTION 'the fence % is stale: this row of % has seen %', stated, TG_TABLE_NAME, seen
             USING ERRCODE = 'FP002', CONSTRAINT = 'fencepost_stale', DETAIL = seen::text,
             HINT = 'stop the work that the lock protects. If the lock has not passed on, '
                 'the row has the fence of another lock or store: reset it.';
     END IF;
 
     IF TG_OP <> 'DELETE' THEN
-        NEW.%1$I := coalesce(stated, NEW.%1$I);
+        NEW.@fence@ := coalesce(stated, NEW.@fence@);
         RETURN NEW;
-    ELSIF %11$L IS NOT NULL THEN
-        note := set_config(%11$L || pg_trigger_depth(), coalesce(stated, OLD.%1$I)::text, true);
+    ELSIF @moves@ IS NOT NULL THEN
+        note := set_config(@moves@ || pg_trigger_depth(), coalesce(stated, OLD.@fence@)::text, true);
     END IF;
     RETURN OLD;
 END

@@ -40,7 +40,7 @@ WHERE NOT (pg_catalog.has_schema_privilege(id, 'CREATE') AND pg_catalog.has_sche
     SELECT FROM pg_catalog.pg_proc WHERE pronamespace OPERATOR(pg_catalog.=) id AND proname OPERATOR(pg_catalog.=) 'fencepost_advance_rows'
 )
 UNION ALL
--- strict_owners.sql refuses such functions for a new table. A table that is strict already has to get its refresh.
+-- refuse_strangers.sql refuses such functions for a new table. A table that is strict already has to get its refresh.
 SELECT DISTINCT pg_catalog.format('the functions of fenced transactions in the schema %s belong to the role %s, which could '
     'change what its writers run; have an administrator give them to %s with `ALTER FUNCTION ... OWNER TO`',
     id::pg_catalog.regnamespace, proowner::pg_catalog.regrole, nspowner::pg_catalog.regrole)

@@ -6,6 +6,9 @@ mod installing;
 mod kinds;
 mod model;
 mod relatives;
+mod releases;
+mod settings;
+mod statements;
 
 use std::assert_matches;
 
@@ -19,6 +22,8 @@ use super::{connected, stories};
 const ACCEPTED: &str = "accepted";
 const GAMES: usize = 60;
 const ORDERS: &str = "CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1, 0), (2, 0)";
+const PARTITIONS: &str = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY LIST (id); \
+    CREATE TABLE one PARTITION OF orders FOR VALUES IN (1)";
 
 /// The weaker trigger of old releases, which the installation replaces.
 const BASIC: &str = include_str!("basic_0_1_9.sql");

@@ -4,10 +4,8 @@ use fencepost_core::url::StoreUrl;
 use fencepost_postgres::fenced::FencedTable;
 use fencepost_servers::{ClientLog, PostgresServer};
 
-use super::{BASIC, ORDERS, connected};
+use super::{BASIC, ORDERS, PARTITIONS, connected};
 
-const PARTITIONS: &str = "CREATE TABLE orders (id int PRIMARY KEY) PARTITION BY LIST (id); \
-    CREATE TABLE one PARTITION OF orders FOR VALUES IN (1)";
 /// All that an installation makes. It leaves the function of a basic table, which other tables may use.
 const INSTALLED: &str = "\
     SELECT pg_get_triggerdef(oid) || tgenabled::text FROM pg_trigger WHERE tgname LIKE 'fencepost%' UNION ALL \

@@ -1,12 +1,15 @@
-    -- A step of strict_table.sql: lists in `routines` the statements for those of the schema's functions that are missing
-    -- or out of date. Only their owner can replace them, and strict_warnings.sql reports those that stay unsafe.
-    --
-    -- A transaction calls one of them before it writes. Each one sets `fencepost.fence` to
-    --     TRANSACTION:FENCE, TRANSACTION:bypass, or TRANSACTION:FENCE:MODE and a line `LOCK<tab>FENCE` for each lease.
-    -- The setting names its transaction, so a value that somebody sets for a whole session does not count.
-    -- With several leases, the first FENCE is the word `several`, which tables of 0.1.2 reject.
+-- Sets `routines` to the statements that create the functions below, where the table's schema lacks them or has older
+-- ones. Only their owner can replace them, and strict_warnings.sql reports those that stay unsafe.
+--
+-- A transaction calls one of them before it writes. Each one sets `fencepost.fence` to
+--     TRANSACTION:FENCE, TRANSACTION:bypass, or TRANSACTION:FENCE:MODE and a line `LOCK<tab>FENCE` for each lease.
+-- The setting names its transaction, so a value that somebody sets for a whole session does not count.
+-- With several leases, the first FENCE is the word `several`, which tables of 0.1.2 reject.
+--
+-- The indentation is part of their sources, which must not change (see strict.rs).
+BEGIN
     SELECT array_agg(format('CREATE OR REPLACE FUNCTION %s.fencepost_%s(%s) RETURNS void LANGUAGE plpgsql %s AS %L',
-        home, routine, parameters, 'SET ' || setting, source))
+        existing.home, routine, parameters, concat('SET search_path = pg_catalog, pg_temp', ' SET ' || escapes), source))
     INTO routines
     FROM (VALUES
         ('set_fence', 'fence bigint', 'bigint', $$ BEGIN
@@ -35,6 +38,10 @@
                 earlier, E'\n', lock, E'\t', fence), true);
         END $$)
     ) AS wanted (routine, parameters, types, source)
-    CROSS JOIN (VALUES ('search_path=pg_catalog, pg_temp')) AS path (setting)
-    LEFT JOIN pg_proc AS f ON f.oid = to_regprocedure(format('%s.fencepost_%s(%s)', home, routine, types))
-    WHERE f.oid IS NULL OR pg_has_role(proowner, 'USAGE') AND (prosrc, proconfig[1]) IS DISTINCT FROM (source, setting);
+    -- Without this setting, the pattern in add_fence would lose its backslashes, and the function would forget earlier leases.
+    CROSS JOIN LATERAL (SELECT CASE routine WHEN 'add_fence' THEN 'standard_conforming_strings=on' END) AS needed (escapes)
+    LEFT JOIN pg_proc AS f ON f.oid = to_regprocedure(format('%s.fencepost_%s(%s)', existing.home, routine, types))
+    WHERE f.oid IS NULL OR pg_has_role(proowner, 'USAGE') AND NOT starts_with(prosrc, '-- Revision ') AND (
+        (prosrc, proconfig[1]) IS DISTINCT FROM (source, 'search_path=pg_catalog, pg_temp')
+        OR current_setting('standard_conforming_strings') = 'off' AND proconfig[2] IS DISTINCT FROM escapes);
+END;

@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from fencepost import _native, aio
+from fencepost._frameworks import watch_frameworks
 from fencepost._jobs.scheduled import Tick, current_tick
 from fencepost._locking.decorators import current_lease
 from fencepost._once.json_values import EMPTY
@@ -109,6 +110,7 @@ def open(
     """
     client = _native.Client(url, namespace, fenced, takeover, password, metric_groups)
     opens(client)
+    watch_frameworks()
     if not (lazy and client.is_known()):  # a URL that no store knows fails without a connection
         run(client.connect(wait))
     return Locks(client)

@@ -14,20 +14,23 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _native
-from fencepost._checks.atomic_blocks import hear_from_sync_caller
 from fencepost._checks.deadlocks import entering_frames, is_generator
+from fencepost._checks.open_transactions import prepare_checks
+from fencepost._frameworks import watch_frameworks
 from fencepost._jobs import celery_retries
 from fencepost._jobs.with_asyncio import Jobs, until_lost
+from fencepost._locking import keepers
 from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
+from fencepost._locking.reentry import Entry
 from fencepost._locking.stopping import Stopper
 from fencepost._once import shielded_work
 from fencepost._once.claimed_keys import Once
 from fencepost._once.json_values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
 from fencepost._runtime.callers import current_caller, running
 from fencepost._runtime.native_calls import run_async as run
-from fencepost._runtime.options import Span, options
+from fencepost._runtime.options import Deadline, Span, options
 from fencepost._runtime.process import opens
 from fencepost._runtime.resuming import AsyncResuming
 from fencepost._runtime.tasks import until_ended
@@ -60,16 +63,16 @@ class Lease(BaseLease):
 
         A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
-        if self._is_awaiting_commit:
+        if self._is_left_to_keeper:
             return False
         if not self._is_in_use:
             return await self._release()
         error, loss = self._error_of_work(), self._loss()
-        if error is None and self._stays_until_commit():
+        if self._stays_held(error):
             return True
         if loss is None and await self._release():
             if error is None:
-                self._check_committed()
+                self._check_committable()
             return True
         await self._drop(loss)
         if self._is_news(error):
@@ -147,7 +150,7 @@ class Lease(BaseLease):
             raise stopped from None
 
     async def _end_block(self, error: BaseException | None) -> None:
-        if self._released or (error is None and self._stays_until_commit()):
+        if self._released or self._stays_held(error):
             return
         loss = self._loss()
         is_lost = loss is not None
@@ -161,7 +164,7 @@ class Lease(BaseLease):
             is_about_loss = error is None or self._is_own_loss(error)
             self._report_loss(loss, error, await self._broken_by() if is_about_loss else None)
         elif error is None:
-            self._check_committed()
+            self._check_committable()
 
     async def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -217,10 +220,26 @@ class Lock(BaseLock[Lease]):
 
     async def _take(self) -> Lease:
         """Return a lease that the client releases as soon as nothing refers to it."""
-        await hear_from_sync_caller()
+        await prepare_checks()
         call = self._begin()
-        self._refuse_mistakes()
-        return Lease(await run(call), self, current_caller())
+        entry = Entry(self._client, self._names)
+        if entry.is_contended():
+            await asyncio.sleep(0)  # an eager task runs before its parent has begun to wait for it
+        deadline = Deadline(None if self._options.wait is None else _native.seconds(self._options.wait))
+        while not (loan := self._refuse_mistakes(entry)):
+            if limit := entry.limit(self._options.wait):
+                try:
+                    return Lease(await run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
+                except Busy as busy:
+                    call = self._begin_waiting(limit.time_left(busy))
+            if native := await run(call, entry.watch_for_lender()):
+                return Lease(native, self, current_caller())
+            call = self._begin_waiting(deadline.left())
+
+        with loan:
+            while not loan.is_granted():
+                await loan.turn.pause_async()
+            return Lease(loan.keeper.native, self, current_caller(), loan)
 
     async def __aenter__(self) -> Lease:
         lease = await (await self._take()).__aenter__()
@@ -380,8 +399,8 @@ class Locks(Jobs[Lock]):
           and times need none. If a result cannot be stored, you get a `ResultWarning`, and later calls `NoResult`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
-        - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
-          result before its transaction has committed. For rows in PostgreSQL, use `transaction_once` instead.
+        - `in_transaction`: set it if the work writes no rows. Otherwise the result is stored only once its writes have
+          committed, and Django's `atomic` around the call is refused. For rows in PostgreSQL, use `transaction_once`.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
@@ -393,8 +412,9 @@ class Locks(Jobs[Lock]):
         work runs in the caller's task and is cancelled with it, so a retry does it again.
         """
         call = Once(self._client, key, payload, codec)
-        await hear_from_sync_caller()
-        call.prepare(wait, in_transaction=in_transaction)
+        await prepare_checks()
+        if pending := call.prepare(wait, again=again, in_transaction=in_transaction):
+            return call.results.decode(pending)
         chosen = options(ttl, wait, max_hold, labels)
         with call.beginning():
             begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
@@ -553,5 +573,6 @@ async def open(
     """Connect to a store without blocking the event loop. The arguments are those of `fencepost.open`."""
     client = _native.Client(url, namespace, fenced, takeover, password, metric_groups)
     opens(client)
+    watch_frameworks()
     await run(client.connect(wait))
     return Locks(client)

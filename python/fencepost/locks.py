@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import functools
 import inspect
@@ -11,14 +10,14 @@ import random
 import sys
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
-from types import FrameType, TracebackType
+from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 from fencepost import _native, aio
 from fencepost._checks.deadlocks import entering_frames
-from fencepost._checks.web_requests import is_held_by_blocking_dependency
 from fencepost._jobs import celery_retries
 from fencepost._jobs.with_threads import Jobs
+from fencepost._locking import keepers
 from fencepost._locking.decorators import (
     NameFrom,
     Naming,
@@ -30,6 +29,7 @@ from fencepost._locking.decorators import (
 )
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
+from fencepost._locking.reentry import Entry
 from fencepost._once import shielded_work
 from fencepost._once.claimed_keys import Once
 from fencepost._once.json_values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
@@ -38,7 +38,7 @@ from fencepost._runtime.native_calls import run
 from fencepost._runtime.options import Span, options
 from fencepost._runtime.resuming import Resuming
 from fencepost._runtime.user_warnings import warn_of_blocked_loop
-from fencepost.errors import Busy, Error, Invalid, Lost, _is_late_refusal
+from fencepost.errors import Busy, Error, Lost, _is_late_refusal
 from fencepost.states import Leader, LockState
 
 if TYPE_CHECKING:
@@ -65,21 +65,27 @@ class Lease(BaseLease):
 
         A loss is raised only once, so this returns False if `check` has reported it, or if you release a second time.
         """
-        if self._is_awaiting_commit:
+        if self._is_left_to_keeper:
             return False
         if not self._is_in_use:
             return self._release()
         error, loss = self._error_of_work(), self._loss()
-        if error is None and self._stays_until_commit():
+        if self._stays_held(error):
             return True
         if loss is None and self._release():
             if error is None:
-                self._check_committed()
+                self._check_committable()
             return True
         self._drop(loss)
         if self._is_news(error):
             self._report_loss(loss, None, self._broken_by())
         return False
+
+    def _stays_held(self, error: BaseException | None) -> bool:
+        stays, wait = super()._stays_held(error), self._options.wait
+        if self._keeper and not self._loan and (wait is None or _native.seconds(wait) > 0):
+            self._keeper.warn_if_it_blocks_requests()
+        return stays
 
     def _release(self) -> bool:
         self._give_up()
@@ -111,7 +117,7 @@ class Lease(BaseLease):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, at: TracebackType | None) -> None:
         """Release the lock. Raise `Lost` if the lease ended before the block did."""
-        if self._released or (error is None and self._stays_until_commit()):
+        if self._released or self._stays_held(error):
             return
         loss = self._loss()
         is_lost = loss is not None
@@ -125,7 +131,7 @@ class Lease(BaseLease):
             is_about_loss = error is None or self._is_own_loss(error)
             self._report_loss(loss, error, self._broken_by() if is_about_loss else None)
         elif error is None:
-            self._check_committed()
+            self._check_committable()
 
     def proclaim(self, word: str) -> None:
         """As the leader of an election, change the value that observers see, such as your address."""
@@ -165,7 +171,6 @@ class Lock(BaseLock[Lease]):
 
         The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
-        self._refuse_dependency(sys._getframe().f_back)
         lease = self._take()
         lease._keep(running())
         return lease
@@ -178,29 +183,21 @@ class Lock(BaseLock[Lease]):
     def _take(self) -> Lease:
         """Return a lease that the client releases as soon as nothing refers to it."""
         call = self._begin()
-        self._refuse_blocking_mistakes()
+        entry = Entry(self._client, self._names)
+        if loan := self._refuse_mistakes(entry, is_blocking=True):
+            with loan:
+                while not loan.is_granted():
+                    loan.turn.pause()
+                return Lease(loan.keeper.native, self, current_caller(), loan)
         warn_of_blocked_loop(self._options.wait)
+        if limit := entry.limit(self._options.wait):
+            try:
+                return Lease(run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
+            except Busy as busy:
+                call = self._begin_waiting(limit.time_left(busy))
         return Lease(run(call), self, current_caller())
 
-    def _refuse_dependency(self, frame: FrameType | None) -> None:
-        if not (self._names and is_held_by_blocking_dependency(frame)):
-            return
-        is_on_loop = asyncio._get_running_loop() is not None
-        if self._options.wait is None or _native.seconds(self._options.wait) > 0:
-            blocked = "block the event loop" if is_on_loop else "use up the server's threads"
-            harm = f"its waiters would {blocked}, so that the holder could not finish"
-        elif not is_on_loop and self._must_outlast_commit() and "sqlalchemy" in sys.modules:
-            harm = "it could end before the request's commit"
-        else:
-            return
-        raise Invalid(
-            f"a dependency cannot hold the blocking lock {self._names[0]!r}, since {harm}; no lock is taken; "
-            "use an `async def`, and write `async with locks.aio.lock(…): yield`",
-            lock=self._names[0],
-        )
-
     def __enter__(self) -> Lease:
-        self._refuse_dependency(sys._getframe().f_back)
         lease = self._take().__enter__()
         self._push(lease)
         return lease
@@ -354,14 +351,15 @@ class Locks(Jobs[Lock]):
           and times need none. If a result cannot be stored, you get a `ResultWarning`, and later calls `NoResult`.
         - `wait`: how long to wait if another client is doing the work. By default, the call raises `Busy` at once.
         - `again`: do the work even if there is a result, and replace that.
-        - `in_transaction`: set it if the work writes no rows. Otherwise the call raises `Invalid` rather than store a
-          result before its transaction has committed. For rows in PostgreSQL, use `transaction_once` instead.
+        - `in_transaction`: set it if the work writes no rows. Otherwise the result is stored only once its writes have
+          committed, and Django's `atomic` around the call is refused. For rows in PostgreSQL, use `transaction_once`.
 
         If the lease ends during the work and another client finishes first, the call returns that client's result, or
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
         """
         call = Once(self._client, key, payload, codec)
-        call.prepare_blocking(wait, in_transaction=in_transaction)
+        if pending := call.prepare(wait, again=again, in_transaction=in_transaction, is_blocking=True):
+            return call.results.decode(pending)
         warn_of_blocked_loop(wait)
         chosen = options(ttl, wait, max_hold, labels)
         with call.beginning():

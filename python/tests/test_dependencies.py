@@ -18,6 +18,7 @@ from shops import Base, Order
 from sqlalchemy.orm import Session
 
 import fencepost
+from fencepost._runtime.private_names import log_once
 from fencepost.testing import MemoryStore
 
 pytestmark = pytest.mark.quick
@@ -125,6 +126,25 @@ def test_a_background_task_gets_the_lock_of_a_dependency_whose_writes_are_unknow
         assert client.post("/").status_code == 200
 
 
+@pytest.mark.parametrize("scope", ["request", "function"])
+@pytest.mark.parametrize("commits", [False, True])
+def test_a_background_task_enters_the_lock_of_its_request(bank: Bank, scope: Any, commits: bool, caplog: Any) -> None:
+    @bank.app.post("/")
+    def deposit(
+        session: Annotated[Session, Depends(bank.session)],
+        _lock: Annotated[None, Depends(bank.lock, scope=scope)],
+        background: BackgroundTasks,
+    ) -> None:
+        session.get_one(Order, 42).total += 1
+        if commits:
+            session.commit()
+        background.add_task(bank.locks.exclusive("a", wait=0)(lambda: None))
+
+    assert TestClient(bank.app).post("/").status_code == 200
+    assert bank.total() == 1
+    assert ("'a' is entered again after the response" in caplog.text) != commits
+
+
 def test_a_lock_that_waits_for_a_commit_ends_with_its_request(bank: Bank, caplog: pytest.LogCaptureFixture) -> None:
     never_committed = Session(bank.engine)
 
@@ -165,6 +185,7 @@ def test_a_background_task_does_not_undo_its_request(bank: Bank, form: str) -> N
         assert client.post("/").status_code == 200
         assert bank.total() == 11
     assert bank.held_at_commit == [form != "once"]
+    assert form != "once" or bank.locks.once("a", pytest.fail) is None
 
 
 def test_a_middleware_keeps_its_lock_until_an_outer_one_commits(bank: Bank) -> None:
@@ -187,25 +208,91 @@ def test_a_middleware_keeps_its_lock_until_an_outer_one_commits(bank: Bank) -> N
     assert bank.total() == 1
 
 
-def test_an_endpoint_is_still_refused_before_its_response(bank: Bank) -> None:
+def test_the_lock_of_an_endpoint_stays_until_the_commit(bank: Bank) -> None:
     @bank.app.post("/")
     def deposit(session: Annotated[Session, Depends(bank.session)]) -> None:
         with bank.locks.lock("a"):
             session.get_one(Order, 42).total += 1
 
-    assert TestClient(bank.app, raise_server_exceptions=False).post("/").status_code == 500
-    assert bank.total() == 0
+    assert TestClient(bank.app).post("/").status_code == 200
+    assert bank.total() == 1
+    assert bank.held_at_commit == [True]
 
 
-def is_refused(client: TestClient, path: str) -> bool:
-    try:
-        assert client.post(f"/{path}").status_code == 200
-    except fencepost.Invalid as error:
-        return "`async def`, and write `async with locks.aio.lock" in str(error)
-    return False
+@pytest.mark.parametrize("lost", ["in the endpoint", "after the lock", "in the background"])
+@pytest.mark.parametrize("session_scope", ["request", "function"])
+@pytest.mark.parametrize("lock_scope", ["request", "function"])
+def test_a_loss_rolls_back_only_a_request_that_is_not_answered(
+    bank: Bank, fencepost_store: MemoryStore, lock_scope: Any, session_scope: Any, lost: str, caplog: Any
+) -> None:
+    def lose(place: str) -> None:
+        if place == lost and bank.locks.states():
+            fencepost_store.end_lease("a")
+            losses.append(place)
+
+    async def between() -> AsyncIterator[None]:
+        yield
+        lose("after the lock")
+
+    async def in_background() -> None:
+        lose("in the background")
+        await asyncio.sleep(0.1)  # time for a cancellation
+
+    @bank.app.post("/")
+    def deposit(
+        session: Annotated[Session, Depends(bank.session, scope=session_scope)],
+        _between: Annotated[None, Depends(between, scope=lock_scope)],
+        _lock: Annotated[None, Depends(bank.lock, scope=lock_scope)],
+        background: BackgroundTasks,
+    ) -> None:
+        session.get_one(Order, 42).total += 1
+        lose("in the endpoint")
+        background.add_task(in_background)
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        try:
+            await bank.app(scope, receive, send)
+        except Exception as error:
+            errors.append(type(error))
+
+    losses: list[str] = []
+    errors: list[type] = []
+    status = TestClient(app).post("/").status_code
+    assert status != 200 or bank.total() == 1
+    is_in_time = lock_scope == "function" and (lost, session_scope) in {
+        ("in the endpoint", "request"),
+        ("in the endpoint", "function"),
+        ("after the lock", "function"),
+    }
+    if is_in_time:
+        assert (status, errors, bank.total()) == (500, [fencepost.Lost], 0)
+    elif losses and session_scope == "request":
+        assert (status, errors) == (200, [])
+        assert "its request is answered, so it still commits" in caplog.text
 
 
-def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint(bank: Bank) -> None:
+def test_an_answered_request_gives_way_in_a_deadlock(
+    bank: Bank, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("fencepost._locking.keepers.PATIENCE", 0)
+
+    @bank.app.post("/", dependencies=[Depends(bank.lock, scope="function")])
+    def deposit(session: Annotated[Session, Depends(bank.session)], background: BackgroundTasks) -> None:
+        session.get_one(Order, 42).total += 1
+        background.add_task(other_holder.start)
+        background.add_task(bank.locks.exclusive("0")(lambda: None))
+
+    earlier = bank.locks.lock("0", in_transaction=True).acquire()
+    other_holder = threading.Thread(target=bank.locks.exclusive("a")(earlier.release))
+    assert TestClient(bank.app).post("/").status_code == 200
+    assert bank.total() == 1
+    assert "'a' ends before its commit to avoid a deadlock" in caplog.text
+
+
+@pytest.mark.filterwarnings("ignore:this wait blocks the event loop")
+def test_a_blocking_dependency_gets_a_warning_if_it_holds_its_lock_over_the_endpoint(
+    bank: Bank, caplog: pytest.LogCaptureFixture
+) -> None:
     locks = bank.locks
 
     def block() -> Iterator[None]:
@@ -229,6 +316,13 @@ def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint
         if order != 42:
             lease.release()
             raise LookupError
+        yield
+        lease.release()
+
+    def with_other_block() -> Iterator[None]:
+        lease, other = locks.lock("a").acquire(), contextlib.nullcontext()
+        with other:
+            pass
         yield
         lease.release()
 
@@ -265,12 +359,24 @@ def test_a_blocking_dependency_is_refused_if_it_holds_its_lock_over_the_endpoint
         with locks.lock("a", wait=0, in_transaction=True):
             yield
 
-    refused = (block, acquired, wrapped, delegating, checking, on_the_loop)
-    allowed = (brief, also_brief, without_waiters, on_the_loop_without_waiters)
-    for dependency in (*refused, *allowed):
+    def is_warned_of(dependency: Any) -> bool:
+        log_once.cache_clear()
+        caplog.clear()
         bank.app.post(f"/{dependency.__name__}", dependencies=[Depends(dependency)])(lambda: None)
-    with TestClient(bank.app) as client:
-        assert [each.__name__ for each in (*refused, *allowed) if is_refused(client, each.__name__)] == [
-            each.__name__ for each in refused
-        ]
+        assert TestClient(bank.app).post(f"/{dependency.__name__}").status_code == 200
+        return "a request holds a blocking lock" in caplog.text
+
+    harmful = [
+        block,
+        acquired,
+        wrapped,
+        delegating,
+        checking,
+        with_other_block,
+        on_the_loop,
+        bank.helped,
+        bank.threaded,
+    ]
+    harmless = [brief, also_brief, without_waiters, on_the_loop_without_waiters]
+    assert list(filter(is_warned_of, [*harmful, *harmless])) == harmful
     assert not locks.states()

@@ -14,9 +14,9 @@ from typing import Any
 import asyncpg  # type: ignore[import-untyped]
 import pytest
 from conftest import Servers, examples, need
-from python_shop.events import Event, consume
 
 from fencepost.sql import create_once_table_async
+from python_shop.events import Event, consume
 
 EXAMPLE = Path(__file__).parents[2] / "examples/payments"
 

@@ -17,7 +17,7 @@ import redis
 import sqlalchemy as sa
 from asgiref.sync import async_to_sync, sync_to_async
 from conftest import python
-from django.db import transaction
+from django.db import connection, connections, transaction
 from shops import Base, Order, Shop
 from sqlalchemy.orm import Session
 from test_schedules import DAILY
@@ -86,7 +86,7 @@ def test_nothing_begins_inside_atomic_unless_it_protects_no_rows(fencepost_store
 def test_nothing_begins_below_async_to_sync_inside_atomic(
     fencepost_store: MemoryStore, form: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("fencepost._checks.atomic_blocks._SECONDS_TO_ANSWER", 60)
+    monkeypatch.setattr("fencepost._frameworks.django_blocks._SECONDS_TO_ANSWER", 60)
     runs: list[int] = []
 
     async def work() -> None:
@@ -122,20 +122,32 @@ def test_a_busy_caller_of_async_to_sync_holds_up_no_lock(fencepost_store: Memory
             await query
             await sync_to_async(lambda: None)()
 
-    if is_inside_atomic:
-        with transaction.atomic(), pytest.raises(fencepost.Invalid, match="before Django commits"):
-            call()
-    else:
+    with transaction.atomic() if is_inside_atomic else contextlib.nullcontext():
         call()
+        assert bool(fencepost_store.locks.states()) == is_inside_atomic
     assert is_locked.is_set()
+    assert not fencepost_store.locks.states()
 
 
 @pytest.mark.usefixtures("django")
-def test_a_release_inside_a_later_atomic_block_is_refused(fencepost_store: MemoryStore) -> None:
+@pytest.mark.parametrize("end", ["commit", "rollback", "loss"])
+def test_a_release_inside_a_later_atomic_block_waits_for_its_end(fencepost_store: MemoryStore, end: str) -> None:
+    errors: dict[str, Any] = {"rollback": pytest.raises(KeyError), "loss": pytest.raises(fencepost.Lost)}
+    connection.cursor().execute("CREATE TABLE notes (text)")
     lease = fencepost_store.locks.lock("a").acquire()
-    with pytest.raises(fencepost.Invalid, match="before Django commits"), transaction.atomic():
-        lease.release()
+    with errors.get(end, contextlib.nullcontext()), transaction.atomic():
+        connection.cursor().execute("INSERT INTO notes VALUES (1)")
+        with contextlib.suppress(KeyError), transaction.atomic():
+            assert lease.release()
+            raise KeyError
+        assert fencepost_store.locks.states(), "a savepoint does not end it"
+        if end == "loss":
+            fencepost_store.end_lease("a")
+        elif end == "rollback":
+            raise KeyError
     assert not fencepost_store.locks.states()
+    assert len(connection.cursor().execute("SELECT * FROM notes").fetchall()) == (end == "commit")
+    assert "commit" not in vars(connections["default"])
 
 
 @pytest.mark.usefixtures("django")
@@ -153,26 +165,29 @@ def test_other_orders_of_lock_and_atomic_go_on(fencepost_store: MemoryStore, red
     assert not locks.states()
 
 
+@pytest.mark.parametrize("end", ["commit", "rollback", "close"])
 @pytest.mark.parametrize("form", FORMS)
-def test_work_fails_if_it_leaves_its_writes_uncommitted(
-    fencepost_store: MemoryStore, session: Session, form: str
+def test_a_lock_stays_until_the_end_of_its_writes(
+    fencepost_store: MemoryStore, session: Session, form: str, end: str
 ) -> None:
     def add() -> None:
         session.get_one(Order, 42).total += 1
 
-    call = functools.partial(FORMS[form], fencepost_store.locks)
-    with pytest.raises(fencepost.Invalid, match=r"`session.commit\(\)`.*`in_transaction=True`"):
-        call(add)
-    session.rollback()
+    locks = fencepost_store.locks
+    FORMS[form](locks, add)
+    assert locks.states()
+    getattr(session, end)()
+    assert not locks.states()
     fencepost_store.advance("2d")
-    call(add, in_transaction=True)
-    assert session.get_one(Order, 42).total == 1
+    FORMS[form](locks, add, in_transaction=True)
+    assert not locks.states()
+    assert session.get_one(Order, 42).total == 1 + (end == "commit")
 
 
 @pytest.mark.parametrize("place", ["itself", "an inner lock"])
 @pytest.mark.parametrize("is_async", [False, True])
 @pytest.mark.parametrize("form", ["once", "once_per", "job"])
-def test_a_refusal_after_the_work_repeats_no_charge(
+def test_a_rollback_after_the_work_repeats_no_charge(
     fencepost_store: MemoryStore, session: Session, form: str, is_async: bool, place: str
 ) -> None:
     locks, charges = fencepost_store.locks, []
@@ -188,8 +203,7 @@ def test_a_refusal_after_the_work_repeats_no_charge(
     def call() -> object:
         return asyncio.run(cast(Any, FORMS[form](locks.aio, later))) if is_async else FORMS[form](locks, work)
 
-    with pytest.raises(fencepost.Invalid, match="its work has run"):
-        call()
+    call()
     session.rollback()
     if form == "once":
         with pytest.raises(fencepost.NoResult) as retry:
@@ -200,12 +214,16 @@ def test_a_refusal_after_the_work_repeats_no_charge(
     assert charges == [1]
 
 
-def test_a_refused_leader_does_not_begin_again(fencepost_store: MemoryStore, session: Session) -> None:
-    def again(_error: Exception) -> None:
-        pytest.fail("it would campaign again")
-
-    with pytest.raises(fencepost.Invalid, match="its work has run"):
-        fencepost_store.locks.lead("a", lambda _: session.add(Order(id=43, total=0)), on_error=again)
+@pytest.mark.parametrize("is_async", [False, True])
+def test_a_run_of_schedule_fails_if_it_leaves_its_writes_uncommitted(
+    fencepost_store: MemoryStore, session: Session, is_async: bool
+) -> None:
+    """No caller could commit them, so its lock would stay held for ever."""
+    locks: Any = fencepost_store.locks.aio if is_async else fencepost_store.locks
+    with pytest.raises(fencepost.Invalid, match="its work has run; commit before the work returns"):
+        running = locks.schedule("a", "* * * * * *", lambda _: session.add(Order(id=43, total=0)), on_error=throw)
+        asyncio.run(running)
+    assert not fencepost_store.locks.states()
 
 
 @pytest.mark.parametrize("autoflush", [False, True])
@@ -224,10 +242,11 @@ def test_changes_from_before_the_work_do_not_count(
     session.autoflush = autoflush
     CHANGES[change](session, session.get_one(Order, 42))
     FORMS[form](fencepost_store.locks, read)
+    assert not fencepost_store.locks.states()
     session.rollback()
     CHANGES[change](session, session.get_one(Order, 42))
-    with pytest.raises(fencepost.Invalid, match="before SQLAlchemy has committed"):
-        FORMS["exclusive"](fencepost_store.locks, write)
+    FORMS["exclusive"](fencepost_store.locks, write)
+    assert fencepost_store.locks.states()
 
 
 @pytest.mark.parametrize("thread", ["pooled", "plain"])
@@ -253,8 +272,8 @@ def test_a_thread_counts_only_once_it_has_finished(
 
     with ThreadPoolExecutor(1) as pool:
         try:
-            with contextlib.nullcontext() if goes_on else pytest.raises(fencepost.Invalid):
-                fencepost_store.locks.once("a", work)
+            fencepost_store.locks.once("a", work)
+            assert bool(fencepost_store.locks.states()) != goes_on
         finally:
             may_end.set()
 
@@ -284,11 +303,13 @@ def test_each_kind_of_write_counts(fencepost_store: MemoryStore, session: Sessio
                 work(order)
 
     asyncio.run(request(lambda order: setattr(order, "total", session.scalar(sa.select(Order.total)))))  # only a read
+    assert not locks.states()
     session.rollback()
-    with pytest.raises(fencepost.Invalid, match=r"before SQLAlchemy has committed.*call `session.commit\(\)`"):
-        asyncio.run(request(lambda order: CHANGES[change](session, order)))
+    asyncio.run(request(lambda order: CHANGES[change](session, order)))
+    assert locks.states()
     session.rollback()
     asyncio.run(request(lambda order: (CHANGES[change](session, order), session.commit())))  # type: ignore[func-returns-value]
+    assert not locks.states()
 
 
 def test_the_error_of_failed_work_is_not_replaced(fencepost_store: MemoryStore, session: Session) -> None:
@@ -314,6 +335,7 @@ def test_the_writes_of_other_work_do_not_count(fencepost_store: MemoryStore, ses
         task.cancel()
 
     asyncio.run(main())
+    assert not fencepost_store.locks.states()
     session.rollback()
     with ThreadPoolExecutor(1) as pool:
         # The pooled thread has loaded the order for one request, and takes a lock for the next.
@@ -325,18 +347,21 @@ def test_the_writes_of_other_work_do_not_count(fencepost_store: MemoryStore, ses
         lease = fencepost_store.locks.lock("a").acquire()
         order.total += 1
         assert pool.submit(lease.release).result()
+    assert not fencepost_store.locks.states()
 
 
 def test_a_session_inside_a_connections_transaction_commits_only_in_a_test() -> None:
-    def work(locks: fencepost.Locks) -> None:
+    def is_kept(locks: fencepost.Locks) -> bool:
         with sa.create_engine("sqlite://").begin() as connection, Session(connection) as session:
             Base.metadata.create_all(connection)
             locks.exclusive("a")(lambda: (session.add(Order(id=42, total=0)), session.commit()))()  # type: ignore[func-returns-value]
+            return bool(locks.states())
 
-    with pytest.raises(fencepost.Invalid, match=r"`connection.commit\(\)`.*`fencepost_store`"):
-        work(fencepost.open("memory:outer-transaction"))
+    locks = fencepost.open("memory:outer-transaction")
+    assert is_kept(locks)
+    assert not locks.states()
     with MemoryStore() as store:
-        work(store.locks)
+        assert not is_kept(store.locks)
 
 
 def test_a_connection_with_autocommit_has_no_transaction(fencepost_store: MemoryStore) -> None:
@@ -345,35 +370,33 @@ def test_a_connection_with_autocommit_has_no_transaction(fencepost_store: Memory
         with fencepost_store.locks.lock("a"):
             Base.metadata.create_all(connection)
             connection.execute(sa.delete(Order))
+        assert not fencepost_store.locks.states()
 
 
 def test_sqlalchemys_recipe_for_sqlite_has_transactions(fencepost_store: MemoryStore) -> None:
     engine = sa.create_engine("sqlite://", connect_args={"isolation_level": None})
     sa.event.listen(engine, "begin", lambda connection: connection.exec_driver_sql("BEGIN"))
     Base.metadata.create_all(engine)
-    with (
-        engine.connect() as connection,
-        pytest.raises(fencepost.Invalid, match=r"`connection.commit\(\)`"),
-        fencepost_store.locks.lock("a"),
-    ):
-        connection.execute(sa.delete(Order))
+    with engine.connect() as connection:
+        with fencepost_store.locks.lock("a"):
+            connection.execute(sa.delete(Order))
+        assert fencepost_store.locks.states()
 
 
 def test_sqlalchemy_is_watched_if_it_is_first_imported_under_the_lock() -> None:
     ended = python("""
         import fencepost
-        try:
-            with fencepost.open("memory:a").lock("a"):
-                from sqlalchemy import Column, Integer, create_engine, orm
-                class Row(orm.declarative_base()):
-                    __tablename__ = "rows"
-                    id = Column(Integer, primary_key=True)
-                session = orm.Session(create_engine("sqlite://"))
-                session.add(Row())
-        except fencepost.Invalid:
-            print("refused", type(orm.__loader__).__name__)
+        locks = fencepost.open("memory:a")
+        with locks.lock("a"):
+            from sqlalchemy import Column, Integer, create_engine, orm
+            class Row(orm.declarative_base()):
+                __tablename__ = "rows"
+                id = Column(Integer, primary_key=True)
+            session = orm.Session(create_engine("sqlite://"))
+            session.add(Row())
+        print(len(locks.states()), type(orm.__loader__).__name__)
     """)
-    assert ended.stdout == "refused SourceFileLoader\n"
+    assert ended.stdout == "1 SourceFileLoader\n"
 
 
 def test_a_lock_imports_no_framework_and_needs_no_settings() -> None:

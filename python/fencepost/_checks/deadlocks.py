@@ -124,12 +124,12 @@ def refuse_deadlock(client: _native.Client, name: str, share: Share, advice: str
         )
 
 
-def refuse_blocked_holder(client: _native.Client, name: str, share: Share) -> None:
+def refuse_blocked_holder(client: _native.Client, name: str, share: Share, *, is_kept_by_loop: bool = False) -> None:
     """Raise if a blocking wait for this lock without a limit would stop the task that has to release it."""
     if asyncio._get_running_loop() is None:
         return
     blocks = [hold for caller in callers_of_this_loop() for hold in holds_of(caller, client, name) if hold._is_block]
-    if is_blocked(client, share, blocks):
+    if is_kept_by_loop or is_blocked(client, share, blocks):
         raise Invalid(
             f"deadlock: a task of this event loop holds {name!r}, and cannot release it while this call blocks the "
             "loop; use `locks.aio` instead",

@@ -9,10 +9,11 @@ from datetime import datetime, timezone, tzinfo
 from typing import NamedTuple, Union
 
 from fencepost import _native
-from fencepost._checks.open_transactions import refuse_atomic_block
+from fencepost._checks.open_transactions import refuse_open_transaction
 from fencepost._jobs import celery_retries
 from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._locking.leases import logger
+from fencepost._locking.reentry import Entry
 from fencepost._runtime.options import Options, Span
 from fencepost.errors import Error, Invalid, _is_late_refusal
 
@@ -79,7 +80,7 @@ class Scheduled:
 
     def timer(self, client: _native.Client, name: str) -> _native.Timer:
         """Return a timer for the ticks from now on."""
-        self._refuse_atomic_block(name)
+        self._refuse_mistakes(client, name)
         return self._native.timer(client, name, self.options)
 
     def begin(self, client: _native.Client, name: str) -> _native.Call:
@@ -87,12 +88,13 @@ class Scheduled:
 
         The pair is a lease and a `TickRun`, or, if the tick needs no run, whether it has succeeded and the reason.
         """
-        self._refuse_atomic_block(name)
+        self._refuse_mistakes(client, name)
         return self._native.begin(client, name, self.options)
 
-    def _refuse_atomic_block(self, name: str) -> None:
+    def _refuse_mistakes(self, client: _native.Client, name: str) -> None:
         if not self.in_transaction:
-            refuse_atomic_block(name)
+            refuse_open_transaction(name)
+        Entry(client, [name]).lender(can_borrow=False)
 
     @staticmethod
     def is_due(name: str, lease_or_success: object, why: object) -> bool:

@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from fencepost import _native
-from fencepost._checks.atomic_blocks import hear_from_sync_caller
+from fencepost._checks.open_transactions import prepare_checks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._locking.decorators import NameFrom, Naming, awaited, finished, working_under
@@ -83,7 +83,7 @@ class Jobs(BaseLocks[Request]):
             title = naming.of_call(*args, **given)
             task = cast("asyncio.Task[object]", asyncio.current_task())
             cancelled_before = cancellations(task)
-            await hear_from_sync_caller()
+            await prepare_checks()
             native, attempt = await run(job.begin(self._client, title))
             if not job.is_due(title, native, attempt):
                 naming.check_skip()
@@ -138,7 +138,7 @@ class Jobs(BaseLocks[Request]):
                 options(ttl, None, max_hold, None),
                 in_transaction=in_transaction,
             )
-            await hear_from_sync_caller()
+            await prepare_checks()
             timer = job.timer(self._client, name)
             failures = Failures(name, on_error)
             check_work(work, "schedule")
@@ -195,7 +195,7 @@ class Jobs(BaseLocks[Request]):
             )
             failures = Failures(name, on_error)
             check_work(work, "lead")
-            await hear_from_sync_caller()
+            await prepare_checks()
             request._refuse_mistakes()
             while True:
                 native = await _acquire(request._begin, failures)
@@ -210,6 +210,7 @@ class Jobs(BaseLocks[Request]):
         """Wrap the lease. If it is lost already, give the unused attempt back; entering the lease raises `Lost`."""
         request = self.lock(name, max_hold=job.options.max_hold, in_transaction=job.in_transaction, check_manually=True)
         lease = self._lease(native, request, current_caller())
+        lease._is_retried_on_error = True
         if lease._loss():
             with logging_errors():
                 await run(attempt.finish(succeeded=False))
@@ -247,6 +248,7 @@ async def _await_run(name: str, attempt: _native.TickRun, work: Awaitable[None])
 
 async def _call_to_end(work: Callable[[Lease], Awaitable[object]], lease: Lease, ending: Ending) -> None:
     await _call(work, lease)
+    lease._check_committable(is_last_chance=True)
     ending.has_returned = True
 
 

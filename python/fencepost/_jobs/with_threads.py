@@ -157,6 +157,7 @@ class Jobs(BaseLocks[Request]):
                     try:
                         with working_under(lease), job.running(name, attempt):
                             _call(work, lease)
+                            lease._check_committable(is_last_chance=True)
                         ending.has_returned = True
                     except KeyboardInterrupt:
                         ending.is_stopping = True
@@ -197,7 +198,7 @@ class Jobs(BaseLocks[Request]):
             )
             failures = Failures(name, on_error)
             _check(work, "lead")
-            request._refuse_blocking_mistakes()
+            request._refuse_mistakes(is_blocking=True)
             while native := _acquire(request._begin, stop, failures):
                 with failures.reporting(is_term=True):
                     with self._lease(native, request, current_caller()) as lease, working_under(lease):
@@ -209,6 +210,7 @@ class Jobs(BaseLocks[Request]):
         """Wrap the lease. If it is lost already, give the unused attempt back; entering the lease raises `Lost`."""
         request = self.lock(name, max_hold=job.options.max_hold, in_transaction=job.in_transaction)
         lease = self._lease(native, request, current_caller())
+        lease._is_retried_on_error = True
         if lease._loss():
             with logging_errors():
                 run(attempt.finish(succeeded=False))

@@ -60,11 +60,11 @@ def current_lease() -> BaseLease:
 
 @contextlib.contextmanager
 def working_under(lease: BaseLease) -> Iterator[None]:
-    """Let `current_lease` return this lease, and fail the work if it returns before its commit."""
+    """Let `current_lease` return this lease, and fail the work if nobody can commit its writes."""
     before = _lease.set(lease)
     try:
         yield
-        lease._check_committed()
+        lease._check_committable()
     finally:
         with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
             _lease.reset(before)

@@ -15,7 +15,9 @@ from typing import Any, Generic, TypeVar
 
 from fencepost import _native, _os
 from fencepost._checks.deadlocks import Hold, holds_of, refuse_blocked_holder, refuse_deadlock
-from fencepost._checks.open_transactions import TransactionGuard, refuse_atomic_block
+from fencepost._checks.open_transactions import Work, is_answered, refuse_open_transaction, request_of
+from fencepost._locking.keepers import LockKeeper
+from fencepost._locking.reentry import Entry, Loan
 from fencepost._masking import masked
 from fencepost._runtime.callers import EXCLUSIVE, Caller, Share, current_caller, has_ended, running
 from fencepost._runtime.options import Options
@@ -44,19 +46,30 @@ class BaseLease(Hold):
     """Whether a `fenced` block has committed under this lease, so that a later loss must not ask for a repeat."""
     _handled_error = id(None)
     """The exception that the program was handling when it acquired the lease, so that it isn't taken for the work's."""
-    _transaction_guard: TransactionGuard | None = None
-    _is_awaiting_commit: Callable[[], bool] | None = None
-    """Set once the program has released the lease and we have put that off. It tells whether the delay goes on."""
+    _work: Work | None = None
+    _keeper: LockKeeper | None = None
+    _is_left_to_keeper = False
+    """Whether the program has released the lease, and its locks stay held."""
+    _is_retried_on_error = False
+    """Whether it is a job's, whose next attempt must not wait for the transaction of a failed one."""
     _work_until: float | None = None
 
-    def __init__(self, native: _native.Lease, request: BaseLock[Held], caller: Caller) -> None:
+    def __init__(
+        self, native: _native.Lease, request: BaseLock[Held], caller: Caller, loan: Loan | None = None
+    ) -> None:
         self._native = native
+        self._loan = loan
+        self._fences = {name: native.fences[name] for name in request._names} if loan else native.fences
         # Not the request itself, which refers to the leases of its blocks: the cycle would delay an abandoned one.
         self._options = request._options
         self._acquired = request._acquired
         self._checks_manually = request._checks_manually
         if request._must_outlast_commit():
-            self._transaction_guard = TransactionGuard(request._names[0])
+            self._work = Work(request._names[0])
+        if loan:
+            self._keeper = loan.keeper
+        elif self._work:
+            self._keeper = LockKeeper(request._client, request._names, self._work, native)
         super().__init__(request._client, request._names, request._share, caller)
         if self._options.max_hold is not None:
             limit = _native.seconds(self._options.max_hold)
@@ -66,7 +79,7 @@ class BaseLease(Hold):
     @property
     def names(self) -> list[str]:
         """The names of the locks, sorted."""
-        return sorted(self._native.fences)
+        return sorted(self._fences)
 
     @property
     def name(self) -> str:
@@ -79,7 +92,7 @@ class BaseLease(Hold):
 
         If the store issues no fences, reading this raises an `AttributeError` that says why.
         """
-        fence = self._native.fences[self.name]
+        fence = self._fences[self.name]
         if fence is None:
             raise self._no_fence()
         return fence
@@ -87,7 +100,7 @@ class BaseLease(Hold):
     @property
     def fences(self) -> dict[str, int]:
         """The fence of each lock, for a lease of several locks."""
-        fences = {name: fence for name, fence in self._native.fences.items() if fence is not None}
+        fences = {name: fence for name, fence in self._fences.items() if fence is not None}
         if not fences:
             raise self._no_fence()
         return fences
@@ -124,8 +137,7 @@ class BaseLease(Hold):
         return None
 
     def _lasts(self) -> bool:
-        is_ending = self._is_awaiting_commit is not None and not self._is_awaiting_commit()
-        return self._options.max_hold is None and self._loss() is None and not is_ending
+        return self._options.max_hold is None and self._loss() is None
 
     def _write_fence(self) -> int:
         """Return the fence, or raise unless the lease is the only holder of one lock (F3)."""
@@ -151,43 +163,32 @@ class BaseLease(Hold):
         )
         return self._loss() or Lost(almost, lock=self.name)
 
-    def _check_committed(self) -> None:
-        """Raise, once, if the work under this lease has ended and its transaction has not."""
-        if guard := self._transaction_guard:
-            refusal = guard.refusal()
-            if refusal and self._is_in_use and guard.uncommitted() and guard.answered_request():
-                return  # the release will wait for the commit
-            self._transaction_guard = None
-            if refusal:
+    def _check_committable(self, *, is_last_chance: bool = False) -> None:
+        """Raise, once, if nobody can commit the writes of the work. After the last chance, that holds for all."""
+        if work := self._work:
+            why = "commit before the work returns" if is_last_chance and work.uncommitted() else None
+            if (refusal := work.refusal(is_task_ending=is_last_chance, why=why)) and not is_answered():
+                self._work = None
                 raise refusal
 
-    def _stays_until_commit(self) -> bool:
-        """If it is too late to refuse this release, put it off until the transaction or the request ends."""
-        guard = self._transaction_guard
-        if guard is None:
+    def _stays_held(self, error: BaseException | None) -> bool:
+        """Call this in place of the release. Return False if that is due now, also to report a loss."""
+        if self._keeper is None or not self._is_in_use:
             return False
-        transactions = guard.uncommitted()
-        request = guard.answered_request() if transactions else guard.unseen_request()
-        if request is None or self._loss():
+        is_retried = error is not None and (self._is_retried_on_error or self._native.term is not None)
+        if not self._keeper.stays_after(None if is_retried else self._work, has_failed=error is not None):
             return False
-
-        def is_uncommitted() -> bool:
-            if transactions:
-                return any(is_open() for is_open in transactions)
-            return not request.is_in_background()  # we cannot know, but such a task may need the lock
-
-        def release() -> None:
-            if loss := self._loss():
-                logger.warning("%s; its transaction was still open", loss)
-            elif transactions and is_uncommitted():
-                logger.error("%r ends with its request, which has not committed its writes; commit them", self.name)
-            self._native.abandon()
-            self._give_up()
-
-        self._transaction_guard, self._released = None, True
-        self._is_awaiting_commit = lambda: is_uncommitted() and request.is_running()
-        request.call_after(is_uncommitted, release)
+        self._is_left_to_keeper = self._released = True
+        self._give_up()
+        if error is None:
+            self._check_committable()
         return True
+
+    def _is_too_late_to_stop(self, request_task: object) -> bool:
+        """Return whether a cancellation would roll back the writes of a request that is answered."""
+        request = request_of([request_task])
+        is_writing = self._loan is not None or bool(self._work and self._work.uncommitted())
+        return request is not None and request.is_answered() and is_writing
 
     def _keep(self, owner: object) -> None:
         """Hold the lock until it is released, even if the program keeps no reference to this lease."""
@@ -200,8 +201,11 @@ class BaseLease(Hold):
         _kept.leases.discard(self)
 
     def _give_up(self) -> None:
+        was_in_use = self._is_in_use
         super()._give_up()
         self._stop_keeping()
+        if was_in_use and self._keeper:
+            (self._loan.end if self._loan else self._keeper.leave)()
 
     def _error_of_work(self) -> BaseException | None:
         """In a `finally` clause that calls `release`, return the exception that is on its way."""
@@ -220,6 +224,8 @@ class BaseLease(Hold):
         if self._has_block and self._loss() is None:
             raise Invalid("the lease is in a `with` block already, and this one would release it too early")
         self._has_block = True
+        if self._keeper and not self._loan:
+            self._keeper.has_block = True
         self._stop_keeping()  # the garbage collector may end the block of an abandoned generator or task
 
     def _release_failed(self, failure: Error, error: BaseException | None) -> None:
@@ -290,7 +296,7 @@ class BaseLock(Generic[Held]):
         client: _native.Client,
         names: Sequence[str],
         options: Options,
-        begin: Callable[[], _native.Call],
+        begin: Callable[[Options], _native.Call],
         share: Share = EXCLUSIVE,
         *,
         in_transaction: bool = False,
@@ -299,13 +305,19 @@ class BaseLock(Generic[Held]):
         self._client = client
         self._names = names
         self._options = options
-        self._begin = begin
+        self._begin_with = begin
         self._share = share
         self._in_transaction = in_transaction
         self._checks_manually = check_manually
         self._in_blocks: list[Held] = []
         self._acquired: dict[Any, object] = {}
         """The leases of `acquire`, each with the thread or task that has asked for it."""
+
+    def _begin(self) -> _native.Call:
+        return self._begin_with(self._options)
+
+    def _begin_waiting(self, wait: float | None) -> _native.Call:
+        return self._begin_with(self._options._replace(wait=wait))
 
     def _must_outlast_commit(self) -> bool:
         """Return whether a lease that the running code takes now could protect rows, which a shared one cannot."""
@@ -314,18 +326,24 @@ class BaseLock(Generic[Held]):
         is_inner_entry = self._share.mode == "reentrant" and self._names[0] in current_caller().holds
         return not is_inner_entry
 
-    def _refuse_mistakes(self) -> None:
-        """Raise if the running code could only hang on this request, or would end it before its commit."""
-        if self._names and self._must_outlast_commit():
-            refuse_atomic_block(self._names[0])
-        for name in self._names if self._options.wait is None else ():
-            refuse_deadlock(self._client, name, self._share, "pass the lease on, set `wait`, or use `locks.reentrant`")
+    def _refuse_mistakes(self, entry: Entry | None = None, *, is_blocking: bool = False) -> Loan | None:
+        """Raise if the running code could only hang on this request, or would end it before its commit.
 
-    def _refuse_blocking_mistakes(self) -> None:
-        """Do the same for a call that blocks its thread."""
-        self._refuse_mistakes()
-        for name in self._names if self._options.wait is None else ():
-            refuse_blocked_holder(self._client, name, self._share)
+        If it can borrow the locks instead of asking the store, return the loan. That takes an `entry`.
+        """
+        if self._names and self._must_outlast_commit():
+            refuse_open_transaction(self._names[0])
+        can_borrow = entry is not None and self._share.mode != "permits"
+        entry = entry or Entry(self._client, self._names)
+        lender = entry.lender(can_borrow=can_borrow)
+        lender = lender if isinstance(lender, LockKeeper) else None
+        is_reentrant = self._share.mode in ("reentrant", "shared")
+        may_hang = lender is None or (lender.borrower is current_caller() and not is_reentrant)
+        for name in self._names if self._options.wait is None and may_hang else ():
+            refuse_deadlock(self._client, name, self._share, "pass the lease on, set `wait`, or use `locks.reentrant`")
+            if is_blocking:
+                refuse_blocked_holder(self._client, name, self._share, is_kept_by_loop=entry.is_kept_by_loop())
+        return Loan.of(lender, self._options.wait, is_reentrant=is_reentrant) if lender else None
 
     def _lease_to_release(self) -> Held | None:
         """Return the caller's latest lease from `acquire`, or else one whose thread or task is over."""

@@ -12,7 +12,7 @@ from weakref import WeakKeyDictionary
 from fencepost import _native
 from fencepost._locking.leases import BaseLock
 from fencepost._runtime.callers import Share, current_caller, running
-from fencepost._runtime.options import Span, options
+from fencepost._runtime.options import Options, Span, options
 from fencepost.errors import Invalid
 
 Request = TypeVar("Request", bound=BaseLock[Any])
@@ -54,7 +54,7 @@ class ReadWrite(Generic[Request]):
             self._client,
             (self._name,),
             chosen,
-            lambda: self._client.read(self._owner(), self._name, chosen),
+            lambda chosen: self._client.read(self._owner(), self._name, chosen),
             Share("shared"),
             check_manually=check_manually,
         )
@@ -75,7 +75,7 @@ class ReadWrite(Generic[Request]):
             self._client,
             (self._name,),
             chosen,
-            lambda: self._client.write(self._owner(), self._name, chosen),
+            lambda chosen: self._client.write(self._owner(), self._name, chosen),
             in_transaction=in_transaction,
             check_manually=check_manually,
         )
@@ -112,7 +112,7 @@ class BaseElection(Generic[Request]):
             self._client,
             (self._name,),
             chosen,
-            lambda: self._client.campaign(self._name, word, priority, chosen),
+            lambda chosen: self._client.campaign(self._name, word, priority, chosen),
             in_transaction=in_transaction,
             check_manually=check_manually,
         )
@@ -145,8 +145,8 @@ class BaseLocks(Generic[Request]):
         - `max_hold`: how long the lease may last with all its renewals. Set it so that work that hangs cannot keep the
           lock for ever.
         - `labels`: strings that other people see when they list the holders, such as a request id.
-        - `in_transaction`: set it if the lock protects no rows, such as a lock around a file. Otherwise it raises
-          `Invalid` rather than end before a transaction of Django or SQLAlchemy has committed.
+        - `in_transaction`: set it if the lock protects no rows, such as a lock around a file. Otherwise it stays
+          held until the writes of its work have committed, and raises `Invalid` inside Django's `atomic`.
         - `check_manually`: set it if an `async with` block must not be cancelled when the lease is lost. As in a
           thread, the block then runs to its end and raises `Lost` there, unless you call `lease.check()` earlier.
 
@@ -157,7 +157,7 @@ class BaseLocks(Generic[Request]):
             self._client,
             (name,),
             chosen,
-            lambda: self._client.lock(name, chosen),
+            lambda chosen: self._client.lock(name, chosen),
             in_transaction=in_transaction,
             check_manually=check_manually,
         )
@@ -177,7 +177,7 @@ class BaseLocks(Generic[Request]):
         """
         chosen = options(ttl, wait, None, None)
 
-        def enter() -> _native.Call:
+        def enter(chosen: Options) -> _native.Call:
             return self._client.enter(current_caller().reentrant(self._client), name, chosen)
 
         return self._request(
@@ -220,7 +220,7 @@ class BaseLocks(Generic[Request]):
             self._client,
             (name,),
             chosen,
-            lambda: self._client.permits(name, limit, permits, chosen),
+            lambda chosen: self._client.permits(name, limit, permits, chosen),
             share,
             in_transaction=in_transaction,
             check_manually=check_manually,
@@ -249,7 +249,7 @@ class BaseLocks(Generic[Request]):
             self._client,
             wanted,
             chosen,
-            lambda: self._client.several(wanted, chosen),
+            lambda chosen: self._client.several(wanted, chosen),
             in_transaction=in_transaction,
             check_manually=check_manually,
         )

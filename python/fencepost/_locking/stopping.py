@@ -90,7 +90,8 @@ class Stopper:
         await self._lease.lost.wait(self._lease._time_for_work())
         while self._waits_for_threads and _awaits_worker_thread(self._task()):  # noqa: ASYNC110
             await asyncio.sleep(_THREAD_POLL_INTERVAL)
-        if self._lease._is_in_use and (task := self._task()):  # the work may have released the lease
+        task = self._task()
+        if task and self._lease._is_in_use and not self._lease._is_too_late_to_stop(task):  # it may be released
             self._has_cancelled = task.cancel()
 
 

@@ -15,12 +15,13 @@ from typing import Any, TypeVar
 
 from fencepost import _native
 from fencepost._checks.deadlocks import Hold, refuse_blocked_holder, refuse_deadlock
-from fencepost._checks.open_transactions import TransactionGuard, refuse_atomic_block, refuse_uncommitted_work
-from fencepost._checks.web_requests import AnsweredRequest
+from fencepost._checks.open_transactions import Work, is_answered, refuse_open_transaction, refuse_uncommitted_work
 from fencepost._locking.leases import logger
+from fencepost._locking.reentry import Entry
 from fencepost._masking import masked
 from fencepost._once import shielded_work
 from fencepost._once.json_values import Codec
+from fencepost._once.kept_keys import KeyKeeper
 from fencepost._once.payloads import bytes_or_json
 from fencepost._once.results import Results, finish, finish_async
 from fencepost._runtime.callers import EXCLUSIVE, current_caller
@@ -39,7 +40,7 @@ _UNFIT = "the result cannot be stored, so a repeated request gets no result: "
 class Once:
     """One call of `once`."""
 
-    _transaction_guard: TransactionGuard | None = None
+    _work: Work | None = None
     _refusal: Invalid | None = None
 
     def __init__(self, client: _native.Client, key: str, payload: object, codec: Codec[Any] | None) -> None:
@@ -49,20 +50,25 @@ class Once:
         self.results = Results(key, codec)
         self.payload = bytes_or_json(payload)
 
-    def prepare(self, wait: Span | None, *, in_transaction: bool) -> None:
-        """Raise if this call could only hang, or would store its result before the commit of its work."""
+    def prepare(self, wait: Span | None, *, again: bool, in_transaction: bool, is_blocking: bool = False) -> str | None:
+        """Raise if this call could only hang, or would store its result before the commit of its work.
+
+        If the caller has done this work already and is yet to commit it, return the text of that result.
+        """
         if wait is None:
             refuse_deadlock(self._client, self._lock, EXCLUSIVE, "give the inner call another key, or set `wait`")
+            if is_blocking:
+                refuse_blocked_holder(self._client, self._lock, EXCLUSIVE)
         if not in_transaction:
             refuse_uncommitted_work(self._lock)
-            refuse_atomic_block(self._lock, "transaction_once")
-            self._transaction_guard = TransactionGuard(self._lock, "transaction_once")
-
-    def prepare_blocking(self, wait: Span | None, *, in_transaction: bool) -> None:
-        """Do the same for a call that blocks its thread."""
-        self.prepare(wait, in_transaction=in_transaction)
-        if wait is None:
-            refuse_blocked_holder(self._client, self._lock, EXCLUSIVE)
+            refuse_open_transaction(self._lock, "transaction_once")
+            self._work = Work(self._lock)
+        entry = Entry(self._client, [self._lock])
+        earlier = entry.lender()
+        if isinstance(earlier, KeyKeeper) and earlier.text and earlier.payload == self.payload and not again:
+            return earlier.text
+        entry.lender(can_borrow=False)
+        return None
 
     @contextlib.contextmanager
     def beginning(self) -> Iterator[None]:
@@ -86,7 +92,7 @@ class Once:
         try:
             text = None if self._refusal else self.results.encode(result)
         finally:  # the work is done, also after an interrupt
-            is_overtaken, problem = run(claim.keep(text))
+            is_overtaken, problem = (False, None) if self._is_put_off(claim, text) else run(claim.keep(text))
             self._log(problem)
         if self._refusal or not is_overtaken:
             return self.results.own(text, result)
@@ -110,7 +116,9 @@ class Once:
         try:
             text = None if self._refusal else self.results.encode(result)
         finally:  # the work is done, also after an interrupt
-            is_overtaken, problem = await run_async(claim.keep(text))
+            is_overtaken, problem = (
+                (False, None) if self._is_put_off(claim, text) else await run_async(claim.keep(text))
+            )
             self._log(problem)
         if self._refusal or not is_overtaken:
             return self.results.own(text, result)
@@ -130,7 +138,7 @@ class Once:
 
     def outcome(self, result: Result, work: Callable[[], object]) -> Result:
         """Return the result, or raise the refusal. After a response, that would only roll back the request's writes."""
-        if self._refusal and not AnsweredRequest.current():
+        if self._refusal and not is_answered():
             raise self._refusal
         self.results.warn(work)
         return result
@@ -141,13 +149,23 @@ class Once:
         hold._mark_as_block()
         try:
             yield
-            if refusal := self._transaction_guard and self._transaction_guard.refusal():
+            if refusal := self._work and self._work.refusal(is_task_ending=True):
                 self._refusal = self._with_kept_key(refusal)
         except BaseException as error:
             clear_http_status(error)
             raise
         finally:
             hold._give_up()
+
+    def _is_put_off(self, claim: _native.Work, text: str | None) -> bool:
+        """Leave the result to a keeper if the writes of the work are uncommitted."""
+        if self._refusal or not (self._work and (transactions := self._work.uncommitted())):
+            return False
+        self._work.is_over = True
+        keeper = KeyKeeper(self._client, self._work, claim, self.payload, text)
+        keeper.keep(transactions)
+        keeper.leave()
+        return True
 
     def _give_up(self, claim: _native.Work, error: BaseException) -> _native.Call:
         """Free the key of failed work. If only one of our checks has failed, a retry would repeat what was done."""

@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import sys
 import threading
+from collections.abc import Callable
 from contextvars import Context
 from typing import Any
 from weakref import WeakKeyDictionary, ref
@@ -50,8 +51,8 @@ def run_until(call: _native.Call, stop: threading.Event) -> Any:
         del mailbox  # this releases a lease that has just arrived
 
 
-async def run_async(call: _native.Call) -> Any:
-    """Await a call to the store. If the task is cancelled, so is the call."""
+async def run_async(call: _native.Call, until: Callable[[], bool] | None = None) -> Any:
+    """Await a call to the store. If the task is cancelled, so is the call, and also once `until` returns True."""
     forward_log()
     loop = asyncio.get_running_loop()
     replies = _replies[loop]() if loop in _replies else None
@@ -59,7 +60,7 @@ async def run_async(call: _native.Call) -> Any:
         replies = _Replies(loop)
         # The loop keeps `replies` alive. A strong reference here would keep its waiting tasks and their locks alive.
         _replies[loop] = ref(replies)
-    return await replies.run(call)
+    return await replies.run(call, until)
 
 
 class _Replies:
@@ -73,7 +74,7 @@ class _Replies:
         # The loop would keep the first caller's context variables, such as its session, for as long as it runs.
         Context().run(_os.add_reader, loop, self._mailbox.fileno(), _Reader(self))
 
-    async def run(self, call: _native.Call) -> Any:
+    async def run(self, call: _native.Call, until: Callable[[], bool] | None) -> Any:
         started = self._mailbox.start(call)
         if not isinstance(started, _native.Ticket):
             return started
@@ -81,6 +82,9 @@ class _Replies:
         future = asyncio.get_running_loop().create_future()
         self._expected[number] = started, future
         try:
+            while until and not (await asyncio.wait([future], timeout=_LOOK_EVERY))[0]:
+                if until():
+                    return None
             await future
             return self._results[number]
         finally:

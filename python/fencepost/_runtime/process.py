@@ -22,7 +22,6 @@ from collections.abc import Callable
 from contextvars import Context
 
 from fencepost import _native, _os
-from fencepost._checks.open_transactions import watch_sqlalchemy
 from fencepost._masking import masked
 from fencepost._runtime import metrics
 
@@ -36,7 +35,6 @@ _lock_directories: set[str] = set()
 
 def opens(client: _native.Client) -> None:
     """Note that this process opens a store."""
-    watch_sqlalchemy()
     if getattr(sys.modules.get("mod_wsgi"), "application_group", ""):
         logging.getLogger("fencepost").warning(
             "mod_wsgi runs this application in a sub-interpreter, where a reload or a stop may leave its locks held "

@@ -29,18 +29,6 @@ def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
         awaited = getattr(awaited, "cr_await", None)
 
 
-def task_awaiting(future: Any) -> asyncio.Task[Any] | None:
-    """Return the task that awaits a future, directly, through `asyncio.wait`, or as the job of an executor."""
-    of_loop = getattr(future, "_callbacks", None) or ()
-    for callback in getattr(future, "_done_callbacks", None) or [each for each, _ in of_loop]:
-        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
-            return task
-        variables = inspect.getclosurevars(callback).nonlocals if inspect.isfunction(callback) else {}
-        if (woken := variables.get("waiter") or variables.get("destination")) and (task := task_awaiting(woken)):
-            return task
-    return None
-
-
 def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
     """Yield each task that goes on although its `gather` has raised, with the context in which that was called."""
     for task in asyncio.all_tasks():

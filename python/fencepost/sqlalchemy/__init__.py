@@ -13,7 +13,8 @@ from sqlalchemy.orm import Session, class_mapper, scoped_session
 from sqlalchemy.orm.exc import ObjectDeletedError, StaleDataError
 from sqlalchemy.util import await_only
 
-from fencepost._checks.open_transactions import has_changes, is_autocommit, watch_sqlalchemy
+from fencepost._frameworks import watch_frameworks
+from fencepost._frameworks.sqlalchemy_writes import has_changes, is_autocommit
 from fencepost._locking.leases import logger
 from fencepost._once.json_values import Codec, Plain
 from fencepost._runtime.options import Span
@@ -82,7 +83,7 @@ _STORE_TABLES = {
 # The user can give a table of keys any name.
 _ONCE_COLUMNS = {"key", "fingerprint", "result", "kept_until"}
 
-watch_sqlalchemy()
+watch_frameworks()
 
 
 def transaction_lock(

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 import sqlalchemy as sa
 from sqlalchemy.orm import Load, LoaderCriteriaOption, RelationshipProperty, Session
 
-from fencepost._checks.open_transactions import session_of
+from fencepost._frameworks.sqlalchemy_writes import session_of
 from fencepost._runtime.user_warnings import warn
 
 _filtered: WeakKeyDictionary[Session, set[tuple[RelationshipProperty[Any], bool]]] = WeakKeyDictionary()

@@ -13,7 +13,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import Session, SessionTransaction
 from sqlalchemy.util import await_only
 
-from fencepost._checks.open_transactions import is_autocommit
+from fencepost._frameworks.sqlalchemy_writes import is_autocommit
 from fencepost._runtime.turns import Turn
 from fencepost._sql import advisory_locks, drivers
 from fencepost._sql.advisory_locks import Request, Statement, Style

@@ -1,0 +1,140 @@
+"""Reports the commits and ends of SQLAlchemy's transactions.
+
+We refer to them only weakly, so that the garbage collector can still end a session that the program has dropped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+from collections.abc import Callable
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary, ref
+
+from fencepost import _native
+from fencepost._checks.open_transactions import Transaction
+from fencepost._runtime.native_calls import run, run_async
+from fencepost.errors import Lost
+
+_of_sessions: WeakKeyDictionary[Any, list[_OfSession]] = WeakKeyDictionary()
+_of_connections: WeakValueDictionary[int, _OfConnection] = WeakValueDictionary()
+"""By the id of the pool's proxy of the connection, which is all that a dialect gets."""
+_wrapped_dialects: WeakSet[Any] = WeakSet()
+
+
+def listen_to_sessions(listen: Callable[..., None], session_class: type) -> None:
+    """Listen on the class, since SQLAlchemy lets no listener of one session remove itself."""
+
+    def tell(method: Callable[..., None]) -> Callable[..., None]:
+        def listener(session: Any, *arguments: object) -> None:
+            for each in list(_of_sessions.get(session, ())):
+                method(each, *arguments)
+
+        return listener
+
+    listen(session_class, "before_commit", tell(_OfSession.check_commit))
+    listen(session_class, "after_commit", tell(_OfSession.note_commit))
+    listen(session_class, "after_transaction_end", tell(_OfSession.note_end))
+
+
+def of_session(session: Any) -> Transaction:
+    """Return the open transaction of a session."""
+    innermost = session.get_nested_transaction() or session.get_transaction()
+    watched = _of_sessions.setdefault(session, [])
+    if not watched or watched[-1].levels[0]() is not innermost:
+        watched.append(_OfSession(session, innermost))
+    return watched[-1]
+
+
+def of_connection(connection: Any) -> Transaction:
+    """Return the open transaction of a connection that no session owns."""
+    watched = _of_connections.get(id(connection.connection))
+    if watched is None or not watched.is_open():
+        watched = _of_connections[id(connection.connection)] = _OfConnection(connection)
+    watched.has_savepoint |= connection.in_nested_transaction()
+    return watched
+
+
+class _OfSession(Transaction):
+    _has_just_committed = False
+    _is_undone = False
+
+    def __init__(self, session: Any, level: Any) -> None:
+        super().__init__()
+        self._session = ref(session)
+        self.levels: list[ref[Any]] = []
+        """The savepoints around the writes, and last the transaction. The rollback of any of them undoes the writes."""
+        while level is not None:
+            self.levels.append(ref(level))
+            level = level.parent
+
+    def is_open(self) -> bool:
+        return super().is_open() and self._session() is not None
+
+    def note_commit(self) -> None:
+        self._has_just_committed = True
+
+    def note_end(self, level: Any) -> None:
+        is_committed, self._has_just_committed = self._has_just_committed, False
+        self._is_undone |= ref(level) in self.levels and not is_committed
+        if level.parent is None:
+            _of_sessions[level.session].remove(self)
+            self.end(_wait, is_committed=not self._is_undone)
+
+
+class _OfConnection(Transaction):
+    """A connection has events only before its commit and rollback, so we wrap the methods of its engine's dialect."""
+
+    has_savepoint = False
+    _is_undone = False
+
+    def __init__(self, connection: Any) -> None:
+        super().__init__()
+        self._transaction = ref(connection.get_transaction())
+        if connection.dialect not in _wrapped_dialects:
+            _wrapped_dialects.add(connection.dialect)
+            for name in ("do_commit", "do_rollback", "do_rollback_to_savepoint"):
+                setattr(connection.dialect, name, _reporting(getattr(connection.dialect, name), name))
+
+    def is_open(self) -> bool:
+        return super().is_open() and bool(getattr(self._transaction(), "is_active", False))
+
+    def do_commit(self, commit: Callable[..., None], proxy: Any) -> None:
+        try:
+            self.check_commit()
+        except Lost:
+            proxy.rollback()  # after a failed commit, SQLAlchemy assumes that the server has rolled back
+            self.end(_wait, is_committed=False)
+            raise
+        commit(proxy)
+        self.end(_wait, is_committed=not self._is_undone)
+
+    def do_rollback(self, rollback: Callable[..., None], proxy: Any) -> None:
+        rollback(proxy)
+        self.end(_wait, is_committed=False)
+
+    def do_rollback_to_savepoint(self, rollback: Callable[..., None], connection: Any, name: str) -> None:
+        self._is_undone |= self.has_savepoint  # it may be another savepoint, but then `once` only lacks its result
+        rollback(connection, name)
+
+
+def _reporting(method: Callable[..., None], name: str) -> Callable[..., None]:
+    def report(target: Any, *arguments: object) -> None:
+        watched = _of_connections.get(id(target.connection if arguments else target))
+        if watched and watched.is_open():
+            getattr(watched, name)(method, target, *arguments)
+        else:
+            method(target, *arguments)
+
+    return report
+
+
+def _wait(call: _native.Call) -> Any:
+    """Let the event loop go on, if this is the commit of an `AsyncSession`."""
+    if "greenlet" in sys.modules and asyncio._get_running_loop():
+        from sqlalchemy import exc, util
+
+        with contextlib.suppress(exc.MissingGreenlet):
+            return util.await_only(run_async(call))
+    return run(call)

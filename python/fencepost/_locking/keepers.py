@@ -1,0 +1,247 @@
+"""Keeps a lock that would end while the writes of its work are uncommitted, as a database keeps a row lock.
+
+Otherwise the next holder would read the old rows. The lock then ends with the last of those transactions, or with its
+HTTP request. `reentry.py` deals with the consequence: locks that were taken one after the other become nested.
+
+A commit after a loss is refused, unless the request is answered: its client would never hear of the rollback.
+Rejected: an error at the release, which comes after the work, and in FastAPI even after the response.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import threading
+import time
+from collections.abc import Sequence
+from contextvars import Context
+from typing import Any, ClassVar
+from weakref import WeakSet, ref
+
+from fencepost import _native, _os
+from fencepost._checks.open_transactions import Request, Transaction, Wait, Work, is_answered, request_of
+from fencepost._masking import masked
+from fencepost._runtime import waiting_tasks
+from fencepost._runtime.callers import has_ended
+from fencepost._runtime.native_calls import run
+from fencepost._runtime.private_names import log_once
+from fencepost.errors import Error, Lost
+
+logger = logging.getLogger("fencepost")
+
+PATIENCE = 10.0
+"""The seconds after which a wait that involves a kept lock may be a deadlock."""
+_SECONDS_BETWEEN_SWEEPS = 1
+
+
+class Keeper:
+    """Locks or a key that end once nobody uses them and the transactions of their work have ended."""
+
+    watched: ClassVar[WeakSet[Keeper]] = WeakSet()
+    """Those that are kept, and those that a background task of their request may need."""
+    guard = threading.RLock()
+    _kept: ClassVar[set[Keeper]] = set()
+    _sweeper: threading.Timer | None = None
+
+    users = 1
+    is_over = False
+    has_block = False
+    """Whether the first lease ends with a `with` block, so that no other task will release it."""
+    request: Request | None = None
+    _kept_since = 0.0
+    _is_waiting = True
+    _has_only_failed_work = True
+    _has_warned = False
+
+    def __init__(self, client: _native.Client, names: Sequence[str], work: Work) -> None:
+        self.client = client
+        self.names = names
+        self.work = work
+        self.chain = work.chain
+        self._transactions: list[Transaction] = []
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether it has outlasted the work for which it was taken."""
+        return self in self._kept
+
+    def committer(self) -> Any:
+        """Return the innermost worker that has had the lock, or waited for it, and still runs. It should commit."""
+        return next(iter(self._workers()), None)
+
+    def keep(self, transactions: Sequence[Transaction], *, has_failed: bool = False) -> None:
+        """Last until these transactions have ended. Call `leave` next."""
+        with self.guard:
+            for transaction in set(transactions).difference(self._transactions):
+                self._transactions.append(transaction)
+                transaction.watchers.append(self)
+            self._has_only_failed_work &= has_failed
+            if self.is_kept:
+                return
+            self._kept_since = time.monotonic()
+            self._kept.add(self)
+            self.watched.add(self)
+            self._sweep_later()
+        chain = waiting_tasks.chain() if self.users == 1 else self._workers()  # a borrower does not commit
+        self.chain, self.request = list(map(ref, chain)), request_of(chain)
+        if self.request:
+            self.request.call_at_end(lambda: not self.is_over, self._end_with_request)
+
+    def leave(self) -> None:
+        """Note that one user has finished."""
+        with self.guard:
+            self.users -= 1
+        self.look(None)
+
+    def loss(self) -> Lost | None:
+        """Return the loss, if one is known."""
+        return None
+
+    def check_commit(self) -> None:
+        """Raise if the transactions must not commit."""
+
+    def look(self, wait: Wait | None) -> None:
+        """End if the time has come."""
+        with self.guard:
+            is_due = self.is_kept and not self.users and not self._is_needed()
+            if is_due:
+                self._forget()
+        if is_due:
+            with contextlib.suppress(Lost):  # a fork
+                self._end(wait)
+
+    def stop_waiting(self) -> None:
+        """End without the transactions."""
+        self._is_waiting = False
+        self.look(None)
+
+    def _workers(self) -> list[Any]:
+        return [worker for each in self.chain if (worker := each()) and not has_ended(worker)]
+
+    def _is_needed(self) -> bool:
+        return self._is_waiting and any(each.is_open() for each in self._transactions)
+
+    def _end(self, wait: Wait | None) -> None:
+        raise NotImplementedError
+
+    def _forget(self) -> None:
+        self.is_over = True
+        self._kept.discard(self)
+        self.watched.discard(self)
+
+    def _end_with_request(self) -> None:
+        if any(each.is_open() and type(each) is not Transaction for each in self._transactions):
+            logger.error("%s ends with its request, which has not committed its writes; commit them", self)
+        self.stop_waiting()
+
+    def __str__(self) -> str:
+        return masked(repr(self.names[0]))
+
+    @staticmethod
+    def _sweep_later() -> None:
+        if Keeper._sweeper is None and Keeper._kept:
+            Keeper._sweeper = timer = threading.Timer(_SECONDS_BETWEEN_SWEEPS, Keeper._sweep)
+            timer.daemon = True
+            with contextlib.suppress(RuntimeError):  # Python starts no thread while it ends
+                Context().run(timer.start)
+
+    @staticmethod
+    def _sweep() -> None:
+        """Notice the transactions that end without an event, as by the garbage collector, and those that never do."""
+        try:
+            for keeper in Keeper._kept.copy():
+                keeper.look(run)
+                if keeper.is_kept and time.monotonic() - keeper._kept_since >= PATIENCE:
+                    keeper._lose_patience()
+        finally:
+            with Keeper.guard:
+                Keeper._sweeper = None
+                Keeper._sweep_later()
+
+    def _lose_patience(self) -> None:
+        if self._has_only_failed_work:  # a worker that forgets its rollback must not hold up the retry for ever
+            self.stop_waiting()
+        elif not self._has_warned:
+            logger.warning("%s stays held, since the writes of its work are still uncommitted; commit them", self)
+        self._has_warned = True
+
+    @staticmethod
+    def _forked() -> None:
+        Keeper.watched, Keeper._kept, Keeper._sweeper, Keeper.guard = WeakSet(), set(), None, threading.RLock()
+
+
+_os.register_at_fork(after_in_child=Keeper._forked)
+
+
+class LockKeeper(Keeper):
+    """The locks of a lease, which further leases can borrow."""
+
+    borrower: object = None
+
+    def __init__(self, client: _native.Client, names: Sequence[str], work: Work, native: _native.Lease) -> None:
+        super().__init__(client, names, work)
+        self.native = native
+        request = request_of(self._workers()) if self.chain else None
+        self._is_from_set_up = request is not None and request.is_in_set_up()
+        if request and not request.is_in_background():
+            with self.guard:
+                self.watched.add(self)
+
+    def loss(self) -> Lost | None:
+        """Return the loss, if there is one."""
+        try:
+            self.native.check()
+        except Lost as loss:
+            return loss
+        return None
+
+    def stays_after(self, work: Work | None, *, has_failed: bool) -> bool:
+        """Note that the work of a lease has ended. Return False if that lease must release the locks itself."""
+        transactions = work.uncommitted() if work else []
+        if work:
+            work.is_over = True
+        if work and work.chain and not transactions and not work.is_inherited() and _is_in_clean_up():
+            transactions = [Transaction()]  # we have not seen the endpoint's writes, so this ends with the request
+        if loss := self.loss():
+            return not has_failed and bool(transactions or self._is_needed()) and self._is_too_late_for(loss)
+        with self.guard:
+            if not (transactions or self._is_needed() or self.users > 1):
+                self._forget()
+                return False
+        self.keep(transactions, has_failed=has_failed)
+        return True
+
+    def warn_if_it_blocks_requests(self) -> None:
+        """Call this after the work of a blocking lease. Only then is it certain that a request holds it for longer."""
+        if self.request or (self._is_from_set_up and _is_in_clean_up()):
+            log_once(
+                "a request holds a blocking lock beyond its endpoint, so the waiters can use up the server's threads "
+                "and keep it from finishing; commit inside the lock, and in a dependency, use `locks.aio.lock`"
+            )
+
+    def check_commit(self) -> None:
+        """Raise after a loss, since the next holder may have read the old rows."""
+        if not self.is_over and (loss := self.loss()) and not self._is_too_late_for(loss):
+            raise Lost(f"{loss}; the transaction cannot commit the writes that were made under it", lock=loss.lock)
+
+    def _is_too_late_for(self, loss: Lost) -> bool:
+        if not is_answered(self.request):
+            return False
+        logger.error("%s; its request is answered, so it still commits, and another holder may overwrite that", loss)
+        self._forget()
+        self.native.abandon()
+        return True
+
+    def _end(self, wait: Wait | None) -> None:
+        try:
+            if wait and not self.loss():
+                wait(self.native.release())
+        except Error as error:
+            logger.warning("%s", error)
+        finally:
+            self.native.abandon()
+
+
+def _is_in_clean_up() -> bool:
+    request = request_of(waiting_tasks.chain())
+    return request is not None and request.is_in_clean_up()

@@ -1,0 +1,194 @@
+"""Keeps code from waiting for a kept lock while the commit waits for that code.
+
+Such code borrows the lock, one lease at a time. So does the background task of a request whose lock is still in use,
+since FastAPI commits only after it. A wait that may be part of a deadlock has a limit: locks that are taken in the
+order of their names cannot form a cycle, so that concerns only a request for an earlier name.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Callable, Sequence
+from typing import NamedTuple
+
+from fencepost import _native
+from fencepost._checks.open_transactions import Request, frameworks, is_answered, request_of
+from fencepost._locking import keepers
+from fencepost._locking.keepers import Keeper, LockKeeper, logger
+from fencepost._runtime import waiting_tasks
+from fencepost._runtime.callers import current_caller
+from fencepost._runtime.options import Deadline, Span
+from fencepost._runtime.turns import Turn
+from fencepost.errors import Busy, Invalid
+
+
+class Entry:
+    """How the running code stands to the kept locks when it asks for `names`."""
+
+    def __init__(self, client: _native.Client, names: Sequence[str]) -> None:
+        self._client = client
+        self._names = names
+        self._keepers = self._watched()
+
+    def lender(self, *, can_borrow: bool = True) -> Keeper | None:
+        """Return the keeper from which the caller gets these locks. Raise if it could only wait for itself."""
+        for keeper in self._overlapping():
+            keeper.look(None)
+            if keeper.is_over or not self._is_own(keeper):
+                continue
+            if can_borrow and set(self._names) <= set(keeper.names):
+                return keeper
+            if not _gives_way(keeper):
+                raise Invalid(
+                    f"{keeper} stays held until the open transaction ends, so this call would wait for itself; commit "
+                    "first, or pass `in_transaction=True` to the earlier call if it protects no rows",
+                    lock=keeper.names[0],
+                )
+        return None
+
+    def limit(self, wait: Span | None) -> Limit | None:
+        """Return the limit for a wait in the store, if it needs one."""
+        if not self._keepers or (wait is not None and _native.seconds(wait) <= keepers.PATIENCE):
+            return None
+        first = min(self._names, default="")
+        later = [each for each in self._keepers if each.is_kept and max(each.names) > first and self._is_own(each)]
+        if later or any(each.is_kept and self._may_wait_for_us(each) for each in self._overlapping()):
+            return Limit(later, Deadline(None if wait is None else _native.seconds(wait)))
+        return None
+
+    def is_contended(self) -> bool:
+        """Return whether a keeper has one of the locks."""
+        return bool(self._overlapping())
+
+    def is_kept_by_loop(self) -> bool:
+        """Return whether one of the locks waits for a commit of the event loop that runs in this thread."""
+        tasks = [each.committer() for each in self._overlapping() if each.is_kept]
+        return any(isinstance(each, asyncio.Task) and each.get_loop() is asyncio._get_running_loop() for each in tasks)
+
+    def watch_for_lender(self) -> Callable[[], bool] | None:
+        """Return a test for a task that waits in the store. Its sibling may leave the lock to their parent's commit."""
+        if not any(each.is_recording for each in frameworks) or len(self._chain) == 1:
+            return None
+
+        def has_lender() -> bool:
+            self._keepers = self._watched()
+            return any(map(self._is_own, self._overlapping()))
+
+        return has_lender
+
+    def _watched(self) -> list[Keeper]:
+        if not Keeper.watched:
+            return []
+        with Keeper.guard:
+            return [each for each in Keeper.watched if each.client.has_same_store(self._client) and not each.loss()]
+
+    def _overlapping(self) -> list[Keeper]:
+        return [each for each in self._keepers if any(name in each.names for name in self._names)]
+
+    @functools.cached_property
+    def _chain(self) -> list[object]:
+        return waiting_tasks.chain()
+
+    @functools.cached_property
+    def _request(self) -> Request | None:
+        return request_of(self._chain)
+
+    def _is_own(self, keeper: Keeper) -> bool:
+        """Return whether the keeper's commit comes only after the running code."""
+        committer = keeper.committer()
+        if keeper.is_kept and committer in self._chain:
+            return True
+        if not (self._request or self._is_grouped_below(keeper)):
+            return False
+        # A task that serves no request has its own session, and will commit it without waiting for us.
+        request = keeper.request if committer is None else request_of([committer])
+        if request is None:
+            return False
+        if self._request and request.is_same(self._request):
+            is_awaited = keeper.is_kept or self._request.is_in_background()
+        else:
+            is_awaited = self._is_grouped_below(keeper) and request.is_in_background(in_any_task=True)
+        return is_awaited and (keeper.is_kept or keeper.has_block or bool(keeper.work.uncommitted()))
+
+    def _is_grouped_below(self, keeper: Keeper) -> bool:
+        return keeper.work.is_inherited() and waiting_tasks.is_in_task_group(self._chain[-1])
+
+    def _may_wait_for_us(self, keeper: Keeper) -> bool:
+        is_orphan = keeper.committer() is None and keeper.request is None
+        return is_orphan or (self._is_grouped_below(keeper) and not (keeper.request and keeper.request.is_answered()))
+
+
+class Limit(NamedTuple):
+    """A wait that is cut short after `PATIENCE`."""
+
+    later: list[Keeper]
+    """The caller's kept locks whose names come after the wanted one."""
+    deadline: Deadline
+
+    def time_left(self, busy: Busy) -> float | None:
+        """Raise, unless the caller has given up its kept locks and may wait on."""
+        if self.later and all(list(map(_gives_way, self.later))):
+            return self.deadline.left()
+        if self.later:
+            why = f"this caller keeps {self.later[0]} until its commit; take a transaction's locks in the order of "
+            why += "their names, or together with `several`"
+        else:
+            why = "this process keeps it until a commit that may be waiting for this call; commit first"
+        message = f"{busy.lock} is still held after {keepers.PATIENCE:g} s, which may be a deadlock, because {why}"
+        raise Busy(message, lock=busy.lock, holder=busy.holder, ahead=busy.ahead) from None
+
+
+class Loan:
+    """One lease's use of a keeper's locks. Wait for `is_granted` in a `with` block, which ends the loan if it fails."""
+
+    @classmethod
+    def of(cls, keeper: LockKeeper, wait: Span | None, *, is_reentrant: bool) -> Loan | None:
+        """Return None if the commit was faster, so that the caller has to ask the store."""
+        with keeper.guard:
+            return None if keeper.is_over else cls(keeper, wait, is_reentrant=is_reentrant)
+
+    def __init__(self, keeper: LockKeeper, wait: Span | None, *, is_reentrant: bool) -> None:
+        self.keeper = keeper
+        self._deadline = Deadline(None if wait is None else _native.seconds(wait))
+        self._is_nested = is_reentrant and keeper.borrower is current_caller()
+        self.turn = Turn() if self._is_nested else Turn(keeper)
+        keeper.users += 1
+
+    def __enter__(self) -> Loan:
+        return self
+
+    def __exit__(self, kind: object, *_: object) -> None:
+        if kind:
+            self.end()
+
+    def is_granted(self) -> bool:
+        """Return whether the lease may begin. Raise `Busy` if the wait timeout has passed."""
+        if not self.turn.has_come():
+            if self._deadline.has_passed():
+                raise Busy(f"another task of this caller holds {self.keeper}", lock=self.keeper.names[0])
+            return False
+        self.keeper.borrower = current_caller()
+        if is_answered(self.keeper.request) and (self.keeper.is_kept or self.keeper.work.uncommitted()):
+            logger.warning(
+                "%s is entered again after the response, while the request's writes are uncommitted, so another "
+                "session does not see them; commit in the endpoint",
+                self.keeper,
+            )
+        return True
+
+    def end(self) -> None:
+        """Let the next lease begin."""
+        if self.turn.has_come() and not self._is_nested:
+            self.keeper.borrower = None
+        self.turn.end()
+        self.keeper.leave()
+
+
+def _gives_way(keeper: Keeper) -> bool:
+    """End a kept lock early if an error would roll back a request that is answered. That is like a loss."""
+    if not (keeper.is_kept and is_answered(keeper.request)):
+        return False
+    logger.error("%s ends before its commit to avoid a deadlock, so another holder may overwrite its writes", keeper)
+    keeper.stop_waiting()
+    return True

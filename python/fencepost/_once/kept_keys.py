@@ -1,0 +1,32 @@
+"""Keeps the key of `once` claimed while the writes of its work are uncommitted, and then stores the outcome."""
+
+from __future__ import annotations
+
+from fencepost import _native
+from fencepost._checks.open_transactions import Wait, Work
+from fencepost._locking.keepers import Keeper, logger
+from fencepost._runtime.native_calls import run
+from fencepost.errors import Error
+
+
+class KeyKeeper(Keeper):
+    """A result that is stored only after the commit, so that no retry gets that of work that was rolled back."""
+
+    def __init__(
+        self, client: _native.Client, work: Work, claim: _native.Work, payload: object, text: str | None
+    ) -> None:
+        super().__init__(client, [work.name], work)
+        self._claim = claim
+        self.payload = payload
+        self.text = text
+
+    def _end(self, wait: Wait | None) -> None:
+        is_committed = all(each.is_committed for each in self._transactions)
+        if not is_committed:
+            logger.error("%s stays taken without a result, since its writes have not committed", self)
+        try:
+            _, problem = (wait or run)(self._claim.keep(self.text if is_committed else None))
+        except Error as error:
+            problem = str(error)
+        if problem and is_committed:
+            logger.warning("%s: %s", self, problem)

@@ -1,0 +1,94 @@
+"""Finds the tasks that wait for the running code, as under `wait_for`, `gather`, `to_thread` or a thread of AnyIO.
+
+A task that waits for us cannot commit meanwhile, and may be the one that our lease is for. asyncio has no public way to
+ask that, so we follow the callbacks of our future to the one that wakes a task.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextvars import Context
+from typing import Any
+from weakref import WeakSet
+
+from fencepost._runtime.callers import pool_job, running, stack
+from fencepost._runtime.private_names import log_once, private
+
+_HARM = "a lock that one task or thread takes for another may end before the commit"
+# A pool's thread can begin its job before the task has begun to wait for it.
+_SECONDS_FOR_TASK = 1
+_MAX_FUTURES_BETWEEN = 3
+_jobs_seen: WeakSet[Any] = WeakSet()
+
+
+def worker() -> Any:
+    """Return the task, pool job, greenlet or thread that runs now."""
+    return pool_job() or running()
+
+
+def chain(in_context: Callable[[], object] | None = None) -> list[Any]:
+    """Return the `worker`, the task that waits for it, and so on. Those call `in_context` before they go on."""
+    found = [worker()]
+    _let_task_begin_to_wait(found[0])
+    while (waiter := _waiter(found[-1])) and waiter[0] not in found:
+        task, context = waiter
+        found.append(task)
+        if in_context:
+            with contextlib.suppress(RuntimeError):  # its event loop is closed
+                task.get_loop().call_soon_threadsafe(in_context, context=context)
+    return found
+
+
+def is_in_task_group(task: object) -> bool:
+    """Return whether a task group of asyncio or AnyIO has started the task. We cannot see who waits for the group."""
+    modules = (getattr(callback, "__module__", None) or "" for callback, _ in _callbacks(task))
+    return any(module.startswith(("asyncio.taskgroups", "anyio.")) for module in modules)
+
+
+def _waiter(future: object, depth: int = _MAX_FUTURES_BETWEEN) -> tuple[asyncio.Task[Any], Context] | None:
+    for callback, context in _callbacks(future):
+        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+            return task, context
+        for each in _captured(callback) if depth else ():
+            is_relay = isinstance(each, asyncio.Future) and not isinstance(each, asyncio.Task) and each is not future
+            if is_relay and (found := _waiter(each, depth - 1)):
+                return found
+    return None
+
+
+def _callbacks(future: object) -> list[tuple[Any, Any]]:
+    if isinstance(future, asyncio.Future):
+        return list(private(future, "_callbacks", _HARM) or ())
+    is_job = hasattr(future, "add_done_callback")
+    return [(each, None) for each in private(future, "_done_callbacks", _HARM) or ()] if is_job else []
+
+
+def _captured(callback: object) -> Iterator[object]:
+    yield from getattr(callback, "args", ())
+    for cell in getattr(callback, "__closure__", None) or ():
+        with contextlib.suppress(ValueError):  # the variable is not set yet
+            yield cell.cell_contents
+
+
+def _let_task_begin_to_wait(job: Any) -> None:
+    if isinstance(job, threading.Thread) and job.name.startswith("AnyIO worker"):
+        log_once(f"this version of AnyIO hides the jobs of its threads, so {_HARM}; upgrade fencepost")
+    if isinstance(job, asyncio.Task) or not hasattr(job, "add_done_callback") or job in _jobs_seen:
+        return
+    _jobs_seen.add(job)  # its task may have been cancelled, which must not delay each lock
+    deadline = time.monotonic() + _SECONDS_FOR_TASK
+    is_for_task = isinstance(job, asyncio.Future) or _is_in_to_thread()
+    while is_for_task and not _waiter(job) and time.monotonic() < deadline:
+        time.sleep(0.001)
+
+
+def _is_in_to_thread() -> bool:
+    frames = (each for each in stack(sys._getframe()) if each.f_globals.get("__name__") == "concurrent.futures.thread")
+    items = (each.f_locals.get("self") for each in frames)
+    calls = (getattr(item, "fn", None) or getattr(item, "task", [None])[0] for item in items)  # `task` since 3.14
+    return any(isinstance(getattr(getattr(call, "func", None), "__self__", None), Context) for call in calls)

@@ -51,7 +51,7 @@ use crate::{
 pub struct LockRequest<P, H = Exclusive> {
     client: Arc<Client>,
     want: Result<Want, Error>,
-    options: LeaseOptions,
+    pub(crate) options: LeaseOptions,
     /// Lets an [`RwLock`](crate::lock::RwLock) count its readers.
     role: Option<Role>,
     is_standby: bool,

@@ -120,7 +120,7 @@ pub(crate) fn conclude<T, E: From<Error>>(outcome: thread::Result<Result<T, E>>,
     loss.map_or(Ok(value), |loss| Err(loss.into()))
 }
 
-fn first_loss(watchers: &[LeaseWatcher]) -> BoxFuture<'_, Error> {
+pub(crate) fn first_loss(watchers: &[LeaseWatcher]) -> BoxFuture<'_, Error> {
     boxed(async move {
         let (reason, place, _) = select_all(watchers.iter().map(|watcher| Box::pin(watcher.lost()))).await;
         watchers[place].loss_error(reason)

@@ -99,6 +99,8 @@ pub enum ErrorKind {
     TimedOut,
     /// An earlier call did the work for this key, but could not store its result.
     ResultNotKept,
+    /// Your own database has rejected a statement or ended the transaction. Only the calls for `sqlx` return this.
+    Transaction,
 }
 
 /// Whether a failed operation took effect, as returned by [`Error::applied`].

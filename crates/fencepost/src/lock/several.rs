@@ -66,7 +66,7 @@ const RELEASE_WITHIN: Duration = Duration::from_millis(300);
 pub struct SeveralRequest<P> {
     locks: Locks<P>,
     names: Result<Vec<LockName>, Error>,
-    options: LeaseOptions,
+    pub(crate) options: LeaseOptions,
 }
 
 impl<P: Purpose> SeveralRequest<P> {

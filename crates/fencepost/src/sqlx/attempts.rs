@@ -9,41 +9,62 @@
 //! still fill the pool; `NOWAIT`, which never gets a row that others lock in turn.
 //!
 //! **The user's timeouts count all attempts together.** The server sees only single attempts, so the client measures the
-//! time, and then lets the server raise its usual error.
+//! time. At the end of the call's wait timeout it reports a busy lock, and at that of a session's timeout it lets the
+//! server raise its usual error.
 
 use std::time::Duration;
 
 use fencepost_core::clock::{self, BootClock, Clock, Moment};
 use sqlx::Pool;
 
-use super::{Database, Error, checkout::Checkout, database::NotBegun};
+use super::{
+    Database, Error,
+    call::Call,
+    checkout::Checkout,
+    database::{Attempt, NotBegun},
+};
+use crate::{ErrorKind, LockName, Wait, error::Operation};
 
 /// How often the advance is repeated after a deadlock or a serialization failure.
 const CONFLICT_RETRIES: u32 = 4;
 const FIRST_WAIT: Duration = Duration::from_millis(25);
 const LONGEST_PAUSE: Duration = Duration::from_millis(800);
+/// A locked row gets this long even without a wait timeout, since the last holder may be committing.
+const LEAST_WAIT: Duration = Duration::from_secs(1);
 /// Short enough for callers that give up after a second.
 const WARN_AFTER: Duration = Duration::from_millis(500);
 
 /// The attempts to advance the rows of one call.
 pub(super) struct Attempts {
-    /// How long the next attempt waits for a locked row.
-    pub(super) wait: Duration,
+    pub(super) next: Attempt,
+    /// What is left of the call's wait timeout for all attempts.
+    limit: Duration,
     conflicts: u32,
     first_timeout: Option<Moment>,
     has_warned: bool,
 }
 
 impl Attempts {
-    pub(super) fn new() -> Self {
-        Self { wait: FIRST_WAIT, conflicts: 0, first_timeout: None, has_warned: false }
+    pub(super) fn new(wait: Wait) -> Self {
+        let limit = match wait {
+            Wait::Once => LEAST_WAIT,
+            Wait::AtMost(limit) => limit.max(LEAST_WAIT),
+            Wait::Forever => Duration::MAX,
+        };
+        let next = Attempt { wait: FIRST_WAIT, waited: Duration::ZERO };
+        Self { next, limit, conflicts: 0, first_timeout: None, has_warned: false }
     }
 
     /// Waits until the next attempt is due: not at all after a conflict, and for a pause after an attempt that has timed out on
-    /// a locked row. Any other `failure` is final, and so is the end of the user's own timeout.
-    pub(super) async fn pause_after<DB: Database>(&mut self, failure: NotBegun, pool: &Pool<DB>) -> Result<(), Error> {
-        let obstacle = match failure {
-            NotBegun::Blocked(obstacle) => obstacle,
+    /// a locked row. Any other `failure` is final, and so is the end of any of the user's timeouts.
+    pub(super) async fn pause_after<DB: Database>(
+        &mut self,
+        failure: NotBegun,
+        pool: &Pool<DB>,
+        call: &Call<'_, DB>,
+    ) -> Result<(), Error> {
+        let (lock, obstacle) = match failure {
+            NotBegun::Blocked { lock, obstacle } => (lock, obstacle),
             // The last writes of an older holder must not make the present one fail.
             NotBegun::Failed(error) if error.is_conflict() && self.conflicts < CONFLICT_RETRIES => {
                 self.conflicts += 1;
@@ -54,18 +75,24 @@ impl Attempts {
 
         let now = BootClock.now();
         let waited = FIRST_WAIT + now.since(*self.first_timeout.get_or_insert(now));
+        if waited >= self.limit {
+            let message = format!("the wait timeout has expired, and the work has not run, because {obstacle}");
+            let busy = crate::Error::new(ErrorKind::Busy, Operation::Run, message).not_applied();
+            return Err(Error::Busy(busy.about(LockName::new(lock).ok().as_ref())));
+        }
         if waited >= WARN_AFTER && !self.has_warned {
             self.has_warned = true;
             tracing::warn!("`fenced` is waiting, because {}", fencepost_core::secret::masked(&obstacle));
         }
 
-        let mut checkout = Checkout::acquire(pool).await?;
+        let mut checkout = Checkout::acquire(pool, call).await?;
         let left = time_left::<DB>(checkout.connection(), waited).await;
         checkout.release();
-        let left = left?;
+        let left = left?.min(self.limit.saturating_sub(waited));
 
-        clock::sleep(&BootClock, self.wait.min(LONGEST_PAUSE).min(left)).await;
-        self.wait = next_wait(self.wait, waited, left);
+        let pause = self.next.wait.min(LONGEST_PAUSE).min(left);
+        clock::sleep(&BootClock, pause).await;
+        self.next = Attempt { wait: next_wait(self.next.wait, waited, left), waited: waited + pause };
         Ok(())
     }
 }

@@ -7,6 +7,9 @@
 //! connection. Rejected: finishing the call in a task of its own, since the work borrows from its caller; testing the
 //! connection with a timeout, since a confused connection can pass the test by reading an earlier reply.
 //!
+//! **The connection of a call that has lost its lease is closed on PostgreSQL too.** A rollback would have to wait for the
+//! work's running statement, whereas the server notices a closed connection, and frees the rows for the next holder.
+//!
 //! **On MySQL, a statement that still runs is ended with `KILL`.** The server doesn't notice a closed connection while it
 //! waits for a row, so each dropped call would leave a session behind that the pool no longer counts. The connection
 //! keeps its place in the pool until its session has ended, so there is at most one further connection for each place.
@@ -23,7 +26,8 @@ use tokio::runtime::Handle;
 
 use super::{
     Database,
-    database::{Begun, Call, NotBegun},
+    call::Call,
+    database::{Attempt, Begun, NotBegun},
 };
 use crate::store::BoxFuture;
 
@@ -35,20 +39,20 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 const GIVE_UP_AFTER: Duration = Duration::from_secs(60);
 
 /// A connection of the user's pool. Call [`release`](Self::release) after its last statement.
-pub(super) struct Checkout<DB: Database> {
-    pool: Pool<DB>,
+pub(super) struct Checkout<'a, DB: Database> {
+    pool: &'a Pool<DB>,
+    call: &'a Call<'a, DB>,
     /// Only `drop` takes it.
     connection: Option<PoolConnection<DB>>,
-    /// Whether the pool may have the connection back if the caller is dropped now.
-    is_reusable: bool,
+    is_released: bool,
     /// The statement that ends this connection's session.
     kill: Option<String>,
 }
 
-impl<DB: Database> Checkout<DB> {
-    pub(super) async fn acquire(pool: &Pool<DB>) -> Result<Self, Error> {
+impl<'a, DB: Database> Checkout<'a, DB> {
+    pub(super) async fn acquire(pool: &'a Pool<DB>, call: &'a Call<'a, DB>) -> Result<Self, Error> {
         let connection = Some(pool.acquire().await?);
-        Ok(Self { pool: pool.clone(), connection, is_reusable: DB::SURVIVES_DROPS, kill: None })
+        Ok(Self { pool, call, connection, is_released: false, kill: None })
     }
 
     pub(super) fn connection(&mut self) -> &mut DB::Connection {
@@ -56,23 +60,20 @@ impl<DB: Database> Checkout<DB> {
     }
 
     /// Advances the rows, and begins the transaction of the work.
-    pub(super) async fn begin<'c>(
-        &'c mut self,
-        call: &'c Call<'_, DB>,
-        wait: Duration,
-    ) -> Result<Begun<'c, DB>, NotBegun> {
-        DB::begin(present(&mut self.connection), call, wait, &mut self.kill).await
+    pub(super) async fn begin(&mut self, attempt: Attempt) -> Result<Begun<'_, DB>, NotBegun> {
+        DB::begin(present(&mut self.connection), self.call, attempt, &mut self.kill).await
     }
 
     /// Returns the connection to the pool.
     pub(super) fn release(mut self) {
-        self.is_reusable = true;
+        self.is_released = true;
     }
 }
 
-impl<DB: Database> Drop for Checkout<DB> {
+impl<DB: Database> Drop for Checkout<'_, DB> {
     fn drop(&mut self) {
-        let Some(mut connection) = self.connection.take().filter(|_| !self.is_reusable) else { return };
+        let is_reusable = self.is_released || (DB::SURVIVES_DROPS && self.call.check_leases().is_ok());
+        let Some(mut connection) = self.connection.take().filter(|_| !is_reusable) else { return };
         connection.close_on_drop();
         if let (Some(kill), Ok(runtime)) = (self.kill.take(), Handle::try_current()) {
             // `Pool::close` waits for every connection, so this must not hold up a shutdown.

@@ -7,9 +7,9 @@
 
 use std::time::Duration;
 
-use sqlx::{Encode, QueryBuilder, Type, error::DatabaseError, query::Query};
+use sqlx::{Encode, QueryBuilder, Type, error::DatabaseError};
 
-use super::{Error, Row};
+use super::{Error, call::Call};
 use crate::store::BoxFuture;
 
 /// A database that [`fenced`](super::fenced()) supports: `sqlx::Postgres`, or `sqlx::MySql`, which includes MariaDB.
@@ -35,12 +35,11 @@ pub trait Dialect: sqlx::Database {
     /// Runs statements without parameters in one request, and returns the values of their `BIGINT` columns.
     fn run_text(db: &mut Self::Connection, text: String) -> BoxFuture<'_, Result<Vec<Option<i64>>, sqlx::Error>>;
 
-    /// Advances the rows in a transaction of their own, and begins that of the work. It waits at most `wait` for a
-    /// locked row. If a dropped call has to end this session, it first puts the statement for that into `kill`.
+    /// Advances the rows in a transaction of their own, and begins that of the work. If a dropped call has to end this session, it first puts the statement for that into `kill`.
     fn begin<'c>(
         db: &'c mut Self::Connection,
         call: &'c Call<'_, Self>,
-        wait: Duration,
+        attempt: Attempt,
         kill: &'c mut Option<String>,
     ) -> BoxFuture<'c, Result<Begun<'c, Self>, NotBegun>>;
 
@@ -70,19 +69,14 @@ pub trait Dialect: sqlx::Database {
     }
 }
 
-/// The arguments of one fenced transaction, apart from its work.
-pub struct Call<'a, DB: Dialect> {
-    /// Never empty.
-    pub rows: &'a [Row<'a, DB>],
-    pub setup: Option<Setup<'a, DB>>,
-    /// Whether other calls can use one of the leases, because the caller holds it.
-    pub shares_lease: bool,
+/// One attempt to advance the rows.
+#[derive(Clone, Copy)]
+pub struct Attempt {
+    /// How long it waits for a locked row.
+    pub wait: Duration,
+    /// How long the earlier attempts have taken, with their pauses.
+    pub waited: Duration,
 }
-
-/// Returns the statement that comes first in each transaction.
-pub type Setup<'a, DB> = &'a (dyn Fn() -> Statement<DB> + Sync);
-
-pub type Statement<DB> = Query<'static, DB, <DB as sqlx::Database>::Arguments>;
 
 /// The transaction of the work, after the advance has committed.
 pub struct Begun<'c, DB: Dialect> {
@@ -92,8 +86,11 @@ pub struct Begun<'c, DB: Dialect> {
 
 /// Why the work has not begun.
 pub enum NotBegun {
-    /// The wait is over. The text says what is in the way, and what to do about it.
-    Blocked(String),
+    /// The attempt is over. `obstacle` says what is in the way, and what to do about it.
+    Blocked {
+        lock: String,
+        obstacle: String,
+    },
     Failed(Error),
 }
 

@@ -1,11 +1,22 @@
 //! Why a fenced transaction, a transaction lock or `transaction_once` has failed.
 
-use std::fmt;
+use std::{error::Error as StdError, fmt};
+
+use sqlx::error::DatabaseError;
+
+use crate::{
+    ErrorKind,
+    claim::LossReason,
+    error::{Applied, Operation, Retry},
+};
 
 /// The error of a fenced transaction, a transaction lock or `transaction_once`.
 ///
 /// Both `sqlx::Error` and `fencepost::Error` convert into it, so you can use `?` on queries and locks in the same
-/// function.
+/// function. A web service can answer with its [`status`](Self::status), and [`kind`](Self::kind),
+/// [`applied`](Self::applied) and [`retry`](Self::retry) mean the same as for every other error of Fencepost.
+///
+/// It converts into `sqlx::Error` too, so your work can return `sqlx::Result`. `Error::from` then gets it back.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Error {
@@ -19,15 +30,17 @@ pub enum Error {
     /// The transaction ended during the work, either because the work caught an error such as a deadlock, or because it
     /// committed or rolled back itself. Part of the work may be committed, so don't simply repeat it.
     Aborted,
-    /// A row is missing or incorrectly named, its table is not strict, or a transaction was open. For a transaction lock, a name is not valid,
-    /// or the lock would protect nothing in this transaction.
+    /// A row is missing or incorrectly named, its table is not strict, it has a fence from another store, or a transaction was
+    /// open. For a transaction lock, a name is not valid, or the lock would protect nothing in this transaction.
     Invalid(String),
+    /// The key of `transaction_once` is too long or not valid. Unlike `Invalid`, that is usually the fault of your client.
+    InvalidKey(crate::Error),
     /// Any other database error, such as a restart. If a fenced transaction returns it, the work is not committed.
     Database(sqlx::Error),
     /// The connection failed during the commit, so the work is either committed in full or not at all. Find out which
     /// before you repeat it.
     CommitUnknown(sqlx::Error),
-    /// Another client held the lock until the wait timeout expired. The work has not begun.
+    /// Another client held the lock, or another transaction a named row, until the wait timeout expired. The work has not begun.
     Busy(crate::Error),
     /// `transaction_once` has neither done the work nor returned its result. The transaction can go on.
     Refused(Refusal),
@@ -67,6 +80,66 @@ impl fmt::Display for Refusal {
 }
 
 impl Error {
+    /// Returns what went wrong. Mistakes in the program or its tables are [`ErrorKind::Misconfigured`], so that only a
+    /// bad key or name is [`ErrorKind::InvalidInput`].
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Error::Lease(error) | Error::Busy(error) | Error::InvalidKey(error) => error.kind(),
+            Error::Stale(_) => ErrorKind::Lost(LossReason::TakenOver),
+            Error::WrongLock(_) | Error::Invalid(_) => ErrorKind::Misconfigured,
+            Error::Refused(Refusal::InProgress) => ErrorKind::Busy,
+            Error::Refused(Refusal::OtherPayload) => ErrorKind::Mismatch,
+            Error::Refused(Refusal::ResultNotKept) => ErrorKind::ResultNotKept,
+            Error::CommitUnknown(_) => ErrorKind::Unavailable,
+            Error::Database(error) if is_unreachable(error) => ErrorKind::Unavailable,
+            Error::Database(_) | Error::Aborted => ErrorKind::Transaction,
+        }
+    }
+
+    /// Returns whether the work is committed.
+    ///
+    /// That is unknown if the connection has failed, because `?` can have made this error from that of your own commit. An
+    /// error knows nothing of earlier calls, so don't ask one that comes after your commit.
+    pub fn applied(&self) -> Applied {
+        match self {
+            Error::Lease(error) if error.operation() == Operation::Run => error.applied(),
+            Error::Database(sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed) => Applied::No,
+            Error::Database(error) if is_unreachable(error) => Applied::Unknown,
+            Error::CommitUnknown(_) | Error::Aborted => Applied::Unknown,
+            _ => Applied::No,
+        }
+    }
+
+    /// Returns whether repeating the call can help, which it also does after a deadlock or a serialization failure. Check
+    /// [`applied`](Self::applied) first, unless the work has an idempotency key.
+    pub fn retry(&self) -> Retry {
+        match (self, self.kind()) {
+            (Error::Lease(error), _) => error.retry(),
+            (_, ErrorKind::Busy | ErrorKind::Unavailable) => Retry::Later,
+            _ if self.is_conflict() => Retry::Later,
+            _ => Retry::AfterChange,
+        }
+    }
+
+    /// Returns the HTTP status to respond with:
+    ///
+    /// | status | when |
+    /// |---|---|
+    /// | 400 | the key, or the name of a lease, is not valid |
+    /// | 409, 410, 422 | `transaction_once` has [refused](Refusal::status) the call |
+    /// | 503 | nothing is committed, and the same request can succeed later |
+    /// | 500 | the work may be committed, or the program is at fault |
+    pub fn status(&self) -> u16 {
+        let is_temporary =
+            self.retry() == Retry::Later || matches!(self.kind(), ErrorKind::Lost(_) | ErrorKind::Closed);
+        match self {
+            Error::Refused(refusal) => refusal.status(),
+            _ if self.kind() == ErrorKind::InvalidInput => 400,
+            _ if is_temporary && self.applied() == Applied::No => 503,
+            _ => 500,
+        }
+    }
+
     /// Whether the server has rolled the transaction back in favour of another one.
     pub(super) fn is_conflict(&self) -> bool {
         let Error::Database(sqlx::Error::Database(reply)) = self else { return false };
@@ -79,6 +152,13 @@ impl Error {
     }
 }
 
+/// Whether the error is that of a connection or a pool, and not of a statement or its result.
+fn is_unreachable(error: &sqlx::Error) -> bool {
+    use sqlx::Error::{Database, Io, PoolClosed, PoolTimedOut, Protocol, Tls, WorkerCrashed};
+    matches!(error, Database(_) | Io(_) | Tls(_) | Protocol(_) | PoolTimedOut | PoolClosed | WorkerCrashed)
+        && is_disconnect(error)
+}
+
 /// Whether the connection or the server has failed in a way that can follow a successful commit.
 pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
     let Some(reply) = error.as_database_error() else { return true };
@@ -88,19 +168,23 @@ pub(super) fn is_disconnect(error: &sqlx::Error) -> bool {
 
 impl From<sqlx::Error> for Error {
     fn from(error: sqlx::Error) -> Self {
-        let Some(reply) = error.as_database_error() else { return Error::Database(error) };
+        let sqlx::Error::Database(reply) = error else { return Error::Database(error) };
+        let reply = match reply.try_downcast::<Carried>() {
+            Ok(carried) => return carried.error,
+            Err(reply) => reply,
+        };
         match reply.code().as_deref().unwrap_or_default() {
             "FP002" | "45FP2" => Error::Stale(reply.message().to_owned()),
             "FP011" | "45FP5" => Error::WrongLock(reply.message().to_owned()),
             "FP016" => Error::Aborted,
-            _ => Error::Database(error),
+            _ => Error::Database(sqlx::Error::Database(reply)),
         }
     }
 }
 
 impl From<crate::Error> for Error {
     fn from(error: crate::Error) -> Self {
-        if error.kind() == crate::ErrorKind::Busy { Error::Busy(error) } else { Error::Lease(error) }
+        if error.kind() == ErrorKind::Busy { Error::Busy(error) } else { Error::Lease(error) }
     }
 }
 
@@ -108,17 +192,12 @@ impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Error::Stale(reason) => {
-                write!(
-                    f,
-                    "{reason}, so the transaction is rolled back; acquire the lock again and repeat the work. If that \
-                     fails too, the row has the fence of another lock or store, and you need to reset it as \
-                     docs/reference/strict-tables.md says"
-                )
+                write!(f, "{reason}, so the transaction is rolled back; acquire the lock again and repeat the work")
             }
             Error::WrongLock(reason) => {
                 write!(f, "{reason}, so the transaction is rolled back; name each row with the lease of its own lock")
             }
-            Error::Lease(error) | Error::Busy(error) => error.fmt(f),
+            Error::Lease(error) | Error::Busy(error) | Error::InvalidKey(error) => error.fmt(f),
             Error::Aborted => f.write_str(
                 "the transaction has ended during the work, so `fenced` could not check it, and it cannot undo any \
                  later statements, or on MySQL what the work has committed itself; return database errors from the \
@@ -136,12 +215,57 @@ impl fmt::Display for Error {
     }
 }
 
-impl std::error::Error for Error {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+impl StdError for Error {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
         match self {
-            Error::Lease(error) => error.source(),
-            Error::Database(error) | Error::CommitUnknown(error) => error.source(),
+            Error::Database(error) | Error::CommitUnknown(error) => Some(error),
             _ => None,
         }
+    }
+}
+
+impl From<Error> for sqlx::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Database(error) => error,
+            error => Carried { message: error.to_string(), error }.into(),
+        }
+    }
+}
+
+/// One of our errors inside a `sqlx::Error`.
+#[derive(Debug)]
+struct Carried {
+    message: String,
+    error: Error,
+}
+
+impl fmt::Display for Carried {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl StdError for Carried {}
+
+impl DatabaseError for Carried {
+    fn message(&self) -> &str {
+        &self.message
+    }
+
+    fn kind(&self) -> sqlx::error::ErrorKind {
+        sqlx::error::ErrorKind::Other
+    }
+
+    fn as_error(&self) -> &(dyn StdError + Send + Sync + 'static) {
+        self
+    }
+
+    fn as_error_mut(&mut self) -> &mut (dyn StdError + Send + Sync + 'static) {
+        self
+    }
+
+    fn into_error(self: Box<Self>) -> Box<dyn StdError + Send + Sync + 'static> {
+        self
     }
 }

@@ -11,18 +11,28 @@
 //!
 //! **The work is a closure.** After an error, only a second transaction can find out whether the holder was late.
 //! Rejected: a guard with `commit`, which never sees the errors of the user's statements.
+//!
+//! **A loss drops the whole transaction, but only until the work has returned.** Work that hangs would otherwise keep its
+//! rows from the next holder. Rejected: dropping only the work, which can leave a MySQL connection in a state where even
+//! the rollback gets no reply.
+
+use std::{
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use sqlx::Pool;
 
 use super::{
     Database, Error, Row,
     attempts::Attempts,
+    call::{Call, Statement},
     checkout::Checkout,
-    database::{Begun, Call, State, Statement},
+    database::{Begun, NotBegun, State},
     error::is_disconnect,
     turns,
 };
-use crate::once::as_work_of_transaction;
+use crate::{Lease, Wait, once::as_work_of_transaction, scope::first_loss};
 
 /// Runs `work` in a transaction that commits only if no newer lock holder has reached any of its rows.
 ///
@@ -32,8 +42,12 @@ use crate::once::as_work_of_transaction;
 /// Pass a [`Row`] for each row that the work reads and that a lock protects. `fenced` first records your fence in those
 /// rows, so that no older holder can change them any more, then runs the work, checks the rows again and commits.
 ///
-/// The rows can have different leases, as in a transfer, and new rows get the lease of the first one. Recording the
-/// fence is an update, so your own triggers see one update of each named row before the work.
+/// The rows can have different leases, as in a transfer, and new rows get the lease of the first one. The work may
+/// also write under any lock that was acquired together with one of them. Recording the fence is an update, so your own
+/// triggers see one update of each named row before the work.
+///
+/// If a lease is lost before the work has returned, the work is dropped and rolled back, so that the next holder can have
+/// the rows.
 ///
 /// Leave the commit to `fenced`. On PostgreSQL, a `COMMIT` inside the work fails and rolls it back. MySQL cannot
 /// prevent it, so the work is then committed without a check, and you get [`Error::Aborted`] or the work's own error.
@@ -59,19 +73,19 @@ use crate::once::as_work_of_transaction;
 ///
 /// A holder that is paused after a write keeps its row locked. `fenced` waits for a named row in attempts of increasing
 /// length, returns its connection to the pool between them, and logs one warning. Your `lock_timeout` and similar
-/// settings limit the total wait.
+/// settings limit the total wait, and so does the `wait` of `run_fenced`. To limit `fenced` itself, put a timeout around it.
 ///
 /// The work's own statements wait as usual, so write a named row before anything else: a paused holder that has only
 /// inserted a unique key would block the next holder's insert. Also set `idle_in_transaction_session_timeout`, so that
 /// PostgreSQL ends the paused transaction.
 ///
 /// # Errors
-/// Returns the error of `work`, or an [`Error`]. If the work fails because its holder has been overtaken, you get
-/// [`Error::Stale`] at every isolation level.
+/// Returns the error of `work`, or an [`Error`]. You get [`Error::Lease`] if the client learns of a loss during the work,
+/// and [`Error::Stale`], at every isolation level, if only the rows show that the holder has been overtaken.
 ///
 /// After an error, none of the work is committed, with two exceptions. If the connection failed during the commit, you
-/// get [`Error::CommitUnknown`]. And if the work ended the transaction itself, the error is never `Stale`, except on
-/// MySQL if a deadlock follows the work's own commit.
+/// get [`Error::CommitUnknown`]. And work that has ended the transaction itself keeps what it has committed. The error is then
+/// never `Stale`, except on MySQL if a deadlock follows the work's own commit.
 ///
 /// # Cancel safety
 /// If you drop the future, the transaction rolls back unless its commit has already been sent, although the rows may
@@ -86,7 +100,7 @@ pub async fn fenced<DB: Database, T, E: From<Error>>(
     rows: &[Row<'_, DB>],
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
-    run(pool, Call { rows, setup: None, shares_lease: true }, work).await
+    run(pool, &Call::new(rows, None, &[])?, Wait::Forever, work).await
 }
 
 /// Like [`fenced`](fenced()), but runs the statement that `setup` returns first in each of its transactions.
@@ -118,36 +132,69 @@ pub async fn fenced_with<DB: Database, T, E: From<Error>>(
     setup: impl Fn() -> Statement<DB> + Sync,
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
-    run(pool, Call { rows, setup: Some(&setup), shares_lease: true }, work).await
+    run(pool, &Call::new(rows, Some(&setup), &[])?, Wait::Forever, work).await
 }
 
+/// `wait` limits the wait for a locked row.
 pub(super) async fn run<DB: Database, T, E: From<Error>>(
     pool: &Pool<DB>,
-    call: Call<'_, DB>,
+    call: &Call<'_, DB>,
+    wait: Wait,
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
-    if call.rows.is_empty() {
-        let refusal = "`fenced` was called with no rows; name at least the one that the lock protects";
-        return Err(Error::Invalid(refusal.to_owned()).into());
-    }
-    let turn = turns::take(pool, &call).await?;
+    let watchers: Vec<_> = call.leases.iter().copied().map(Lease::watcher).collect();
+    let has_worked = AtomicBool::new(false);
+    let mut transaction = pin!(advance_and_work(pool, call, wait, async |db| {
+        let done = work(db).await;
+        has_worked.store(true, Relaxed);
+        done
+    }));
 
-    let mut attempts = Attempts::new();
+    let loss = tokio::select! {
+        biased;
+        outcome = &mut transaction => return outcome,
+        loss = first_loss(&watchers) => loss,
+    };
+    if has_worked.load(Relaxed) { transaction.await } else { Err(Error::Lease(loss.not_applied()).into()) }
+}
+
+async fn advance_and_work<DB: Database, T, E: From<Error>>(
+    pool: &Pool<DB>,
+    call: &Call<'_, DB>,
+    wait: Wait,
+    work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
+) -> Result<T, E> {
+    let turn = turns::take(pool, call).await?;
+
+    let mut attempts = Attempts::new(wait);
     let mut checkout;
     let begun = loop {
-        call.rows.iter().try_for_each(Row::check)?;
-        checkout = Checkout::acquire(pool).await.map_err(Error::from)?;
-        let failure = match checkout.begin(&call, attempts.wait).await {
+        call.check_leases()?;
+        checkout = Checkout::acquire(pool, call).await.map_err(Error::from)?;
+        let failure = match checkout.begin(attempts.next).await {
             Ok(begun) => break begun,
             Err(failure) => failure,
         };
         checkout.release();
-        attempts.pause_after(failure, pool).await?;
+        if let NotBegun::Failed(Error::Stale(reason)) = &failure
+            && call.is_confirmed().await
+        {
+            return Err(foreign_fence(reason).into());
+        }
+        attempts.pause_after(failure, pool, call).await?;
     };
 
-    let outcome = turn.run(run_work(begun, &call, work)).await;
+    let outcome = turn.run(run_work(begun, call, work)).await;
     checkout.release();
     outcome
+}
+
+/// No newer holder exists, so a retry would only fail again.
+fn foreign_fence(reason: &str) -> Error {
+    Error::Invalid(format!(
+        "{reason}, although the lease is still valid, so the work has not run. The row has a fence from another store or from \
+         before a restore; reset it as docs/reference/strict-tables.md says"
+    ))
 }
 
 async fn run_work<DB: Database, T, E: From<Error>>(
@@ -183,7 +230,7 @@ async fn run_work<DB: Database, T, E: From<Error>>(
 
 fn check_leases<DB: Database>(state: State, call: &Call<'_, DB>) -> Result<State, Error> {
     if matches!(state, State::Open) {
-        call.rows.iter().try_for_each(Row::check)?;
+        call.check_leases()?;
     }
     Ok(state)
 }

@@ -14,8 +14,6 @@
 
 mod rows;
 
-use std::time::Duration;
-
 use fencepost_patterns::fenced::setting::{self, Mode};
 use sqlx::{
     AssertSqlSafe, Connection, Encode, Executor, MySql, MySqlConnection, QueryBuilder, Row as _, Type,
@@ -24,7 +22,8 @@ use sqlx::{
 
 use super::{
     Error,
-    database::{Begun, Call, Dialect, NotBegun, State, Value, has_code, numbers, value},
+    call::Call,
+    database::{Attempt, Begun, Dialect, NotBegun, State, Value, has_code, numbers, value},
 };
 use crate::store::BoxFuture;
 
@@ -72,7 +71,7 @@ impl Dialect for MySql {
     fn begin<'c>(
         db: &'c mut MySqlConnection,
         call: &'c Call<'_, Self>,
-        wait: Duration,
+        attempt: Attempt,
         kill: &'c mut Option<String>,
     ) -> BoxFuture<'c, Result<Begun<'c, Self>, NotBegun>> {
         Box::pin(async move {
@@ -83,7 +82,7 @@ impl Dialect for MySql {
             // Outside a transaction, a proxy can run each statement in another session.
             *kill = kill_statement(db).await?;
             set_up(db, call).await?;
-            let shows_writer = rows::advance(db, call.rows, wait).await?;
+            let shows_writer = rows::advance(db, call.rows, attempt.wait).await?;
 
             db.execute("COMMIT AND CHAIN").await?;
             set_up(db, call).await?;
@@ -166,15 +165,8 @@ async fn set_up(db: &mut MySqlConnection, call: &Call<'_, MySql>) -> Result<(), 
     Ok(())
 }
 
-/// The leases of the rows, each once.
 fn leases(call: &Call<'_, MySql>) -> Leases {
-    let mut leases = Leases::new();
-    for lease in call.rows.iter().filter_map(rows::named_fence) {
-        if !leases.contains(&lease) {
-            leases.push(lease);
-        }
-    }
-    leases
+    call.fences().into_iter().map(|(lock, fence)| (lock.to_owned(), fence)).collect()
 }
 
 /// Finds out whether the work's transaction is still open. It also states the leases again, since the work may have

@@ -1,44 +1,49 @@
 //! A fenced transaction on PostgreSQL, whose functions take the steps (`fenced::postgres` in the patterns).
 //!
-//! It needs three requests for any number of rows: one that advances them and begins the work, the check, and the commit.
+//! It needs four requests for any number of rows: `BEGIN`, one that advances them and begins the work, the check, and the
+//! commit. A pooler sees no end of a transaction between them, and keeps the session.
 //!
 //! # Design
 //!
-//! **The result of the advance waits for the check in the session's setting `fencepost.advanced`,** because `sqlx` drops
-//! the rows of the request that begins a transaction. A pooler sees no end of a transaction in that request, and keeps
-//! the session. No trigger reads the setting, so it gives later transactions no fence.
+//! **`BEGIN` has a request of its own,** because `sqlx` drops the rows of the request that begins a transaction, and the
+//! check needs those of the advance. Rejected: keeping them in a setting of the session, where a call that fails or is
+//! dropped would leave its keys to the session's next user.
 
 #![allow(unreachable_pub)] // the types of the sealed trait must be `pub`
 
-use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::LazyLock,
+};
 
-use fencepost_patterns::fenced::postgres::{ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS, IS_OUTSIDE, Statement};
+use fencepost_patterns::fenced::postgres::{
+    ADVANCE_AGAIN, ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS, IS_OUTSIDE, Statement,
+};
 use serde_json::json;
 use sqlx::{
-    AssertSqlSafe, Connection, Encode, Executor, PgConnection, Postgres, QueryBuilder, Row as _, Type, TypeInfo,
+    AssertSqlSafe, Connection, Decode, Encode, Executor, PgConnection, Postgres, QueryBuilder, Row as _, Type,
+    TypeInfo,
     encode::IsNull,
-    postgres::{PgArgumentBuffer, PgDatabaseError},
+    postgres::{PgArgumentBuffer, PgDatabaseError, PgRow},
 };
 
 use super::{
     Error,
-    database::{Begun, Call, Dialect, NotBegun, State, Value, has_code, numbers, value},
+    call::Call,
+    database::{Attempt, Begun, Dialect, NotBegun, State, Value, has_code, numbers, value},
 };
 use crate::store::BoxFuture;
 
-/// The server quotes the name of this missing setting in its error.
-const WAS_OPEN: &str = "a transaction is open";
 /// Begins the advance, and fails if its commit would also commit what somebody has left open on the pool's connection.
 static BEGIN: LazyLock<String> = LazyLock::new(|| {
-    let refusal = format!("SELECT pg_catalog.current_setting(CASE WHEN NOT is_outside THEN '{WAS_OPEN}' END)");
+    let refusal = "SELECT pg_catalog.current_setting(CASE WHEN NOT is_outside THEN 'a transaction is open' END)";
     format!("BEGIN ISOLATION LEVEL READ COMMITTED; {refusal} FROM ({}) AS request", IS_OUTSIDE.text())
 });
-const ADVANCED: &str = "pg_catalog.current_setting('fencepost.advanced')";
-/// The keys are none of the business of the session's next user.
-const FORGET: &str = "SELECT pg_catalog.set_config('fencepost.advanced', '', false)";
 
 const IN_FAILED_TRANSACTION: &str = "25P02";
 const ACTIVE_TRANSACTION: &str = "25001";
+const UNKNOWN_SETTING: &str = "42704";
+const UNKNOWN_SCHEMA: &str = "3F000";
 const UNDEFINED_FUNCTION: &str = "42883";
 const UNCHECKED: &str = "FP016";
 
@@ -51,7 +56,8 @@ pub enum Key {
 
 impl Dialect for Postgres {
     type Key = Key;
-    type Advanced = ();
+    /// What the function of the advance has returned.
+    type Advanced = String;
 
     const SURVIVES_DROPS: bool = true;
     const READ_TIMEOUTS: &'static str = "\
@@ -74,40 +80,38 @@ impl Dialect for Postgres {
     fn begin<'c>(
         db: &'c mut PgConnection,
         call: &'c Call<'_, Self>,
-        wait: Duration,
+        attempt: Attempt,
         _: &'c mut Option<String>,
     ) -> BoxFuture<'c, Result<Begun<'c, Self>, NotBegun>> {
         Box::pin(async move {
-            let json = describe(db, call, wait).await?;
-            let literal = format!("pg_catalog.convert_from(pg_catalog.decode('{}', 'hex'), 'UTF8')", hex::encode(json));
-            let advance = format!(
-                "SELECT pg_catalog.set_config('fencepost.advanced', advanced, false) IS NULL FROM ({}) AS advance; COMMIT; BEGIN",
-                fill(ADVANCE_ROWS, call, &literal)
-            );
-            let begin_work = fill(BEGIN_WORK, call, ADVANCED);
+            let json = describe(db, call, attempt).await?;
+            let advance = fill(if attempt.waited.is_zero() { ADVANCE_ROWS } else { ADVANCE_AGAIN }, call, &json);
+            let advance = format!("{advance}; COMMIT; BEGIN");
+            let begin_work = fill(BEGIN_WORK, call, &json);
+            let requests =
+                if call.setup.is_some() { vec![advance, begin_work] } else { vec![format!("{advance}; {begin_work}")] };
 
-            let explain = |error| explain_begin(error, call);
-            let first =
-                if call.setup.is_some() { BEGIN.clone() } else { format!("{}; {advance}; {begin_work}", *BEGIN) };
-            let mut transaction = db.begin_with(AssertSqlSafe(first)).await.map_err(explain)?;
-            if let Some(setup) = call.setup {
-                for step in [advance, begin_work] {
+            let mut transaction = db.begin_with(BEGIN.as_str()).await.map_err(explain_begin)?;
+            let mut rows = Vec::new();
+            for request in requests {
+                if let Some(setup) = call.setup {
                     setup().execute(&mut *transaction).await?;
-                    (&mut *transaction).execute(AssertSqlSafe(step)).await.map_err(explain)?;
                 }
+                let reply = (&mut *transaction).fetch_all(AssertSqlSafe(request)).await;
+                rows.extend(reply.map_err(|error| explain_advance(error, call))?);
             }
-            Ok(Begun { transaction, advanced: () })
+            Ok(Begun { transaction, advanced: first_value(&rows)? })
         })
     }
 
     fn check<'a>(
         db: &'a mut PgConnection,
         call: &'a Call<'_, Self>,
-        (): &'a (),
+        advanced: &'a String,
     ) -> BoxFuture<'a, Result<State, Error>> {
         Box::pin(async move {
-            let doubts = match check_rows(db, call).await {
-                Ok(doubts) => doubts,
+            let doubts: Option<String> = match db.fetch_all(AssertSqlSafe(fill(CHECK_ROWS, call, advanced))).await {
+                Ok(rows) => first_value(&rows)?,
                 Err(error) => return state_of(error).map_err(explain_refusal),
             };
             let mut doubts: BTreeMap<String, String> = match doubts {
@@ -140,21 +144,21 @@ impl Dialect for Postgres {
     fn find_cause<'a>(
         db: &'a mut PgConnection,
         call: &'a Call<'_, Self>,
-        (): &'a (),
+        advanced: &'a String,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             db.execute("ROLLBACK; BEGIN ISOLATION LEVEL READ COMMITTED").await?;
             if let Some(setup) = call.setup {
                 setup().execute(&mut *db).await?;
             }
-            db.execute(AssertSqlSafe(fill(BEGIN_WORK, call, ADVANCED))).await?;
-            Self::check(db, call, &()).await.map(drop)
+            db.execute(AssertSqlSafe(fill(BEGIN_WORK, call, advanced))).await?;
+            Self::check(db, call, advanced).await.map(drop)
         })
     }
 }
 
 /// Returns the argument of the functions.
-async fn describe(db: &mut PgConnection, call: &Call<'_, Postgres>, wait: Duration) -> Result<String, Error> {
+async fn describe(db: &mut PgConnection, call: &Call<'_, Postgres>, attempt: Attempt) -> Result<String, Error> {
     let mut converted = convert_keys(db, call).await?.into_iter();
     let mut rows = Vec::new();
     for row in call.rows {
@@ -173,8 +177,18 @@ async fn describe(db: &mut PgConnection, call: &Call<'_, Postgres>, wait: Durati
             "missing_ok": row.missing_ok,
         }));
     }
-    Ok(json!({"rows": rows, "wait_ms": wait.as_millis(), "shares_lease": call.shares_lease, "can_ask_store": true})
-        .to_string())
+    let named: HashSet<_> = call.rows.iter().map(super::Row::lock).collect();
+    let others = call.fences().into_iter().filter(|(lock, _)| !named.contains(lock));
+    rows.extend(others.map(|(lock, fence)| json!({"lock": lock, "fence": fence})));
+
+    let argument = json!({
+        "rows": rows,
+        "wait_ms": attempt.wait.as_millis(),
+        "waited_ms": attempt.waited.as_millis(),
+        "shares_lease": call.shares_lease,
+        "can_ask_store": true,
+    });
+    Ok(argument.to_string())
 }
 
 /// Writes the usual types of keys as text, from the form in which `sqlx` would send them.
@@ -209,17 +223,15 @@ async fn convert_keys(db: &mut PgConnection, call: &Call<'_, Postgres>) -> Resul
     query.push("]").build_query_scalar().fetch_one(db).await
 }
 
-/// Returns the statement for the schema of the first row, with this SQL expression as its argument.
-fn fill(statement: Statement, call: &Call<'_, Postgres>, argument: &str) -> String {
+/// Returns the statement for the schema of the first row, with this JSON as its argument.
+fn fill(statement: Statement, call: &Call<'_, Postgres>, json: &str) -> String {
     let schema =
         call.rows[0].address.table.split_once('.').map(|(schema, _)| format!("\"{}\".", schema.replace('"', "\"\"")));
-    statement.text().replace("$1", argument).replace("{schema}", &schema.unwrap_or_default())
+    let literal = format!("pg_catalog.convert_from(pg_catalog.decode('{}', 'hex'), 'UTF8')", hex::encode(json));
+    statement.text().replace("$1", &literal).replace("{schema}", &schema.unwrap_or_default())
 }
 
-async fn check_rows(db: &mut PgConnection, call: &Call<'_, Postgres>) -> Result<Option<String>, sqlx::Error> {
-    // After the work's own rollback, a pooler can give us a session without the setting. The function reports that.
-    let advanced = "nullif(pg_catalog.current_setting('fencepost.advanced', true), '')";
-    let rows = db.fetch_all(AssertSqlSafe(format!("{}; {FORGET}", fill(CHECK_ROWS, call, advanced)))).await?;
+fn first_value<T: for<'r> Decode<'r, Postgres> + Type<Postgres>>(rows: &[PgRow]) -> Result<T, sqlx::Error> {
     rows.first().ok_or(sqlx::Error::RowNotFound)?.try_get(0)
 }
 
@@ -234,28 +246,41 @@ fn state_of(error: sqlx::Error) -> Result<State, sqlx::Error> {
     }
 }
 
-fn explain_begin(error: sqlx::Error, call: &Call<'_, Postgres>) -> NotBegun {
+/// If a transaction is open, [`BEGIN`] asks for a setting that doesn't exist. It fails even earlier if that transaction has
+/// failed, or has another isolation level.
+fn explain_begin(error: sqlx::Error) -> Error {
+    if ![UNKNOWN_SETTING, ACTIVE_TRANSACTION, IN_FAILED_TRANSACTION].iter().any(|code| has_code(&error, code)) {
+        return error.into();
+    }
+    Error::Invalid(
+        "a transaction is open on a connection of the pool, so the work has not run, and that transaction is rolled \
+         back; begin transactions with `pool.begin()`, and never with a BEGIN statement on the pool"
+            .to_owned(),
+    )
+}
+
+fn explain_advance(error: sqlx::Error, call: &Call<'_, Postgres>) -> NotBegun {
     let Some(reply) = reply_of(&error) else { return error.into() };
     let table = &call.rows[0].address.table;
-    // `BEGIN` itself fails if the open transaction has failed, or has another isolation level.
-    let was_open =
-        reply.message().contains(WAS_OPEN) || matches!(reply.code(), ACTIVE_TRANSACTION | IN_FAILED_TRANSACTION);
     let refusal = match reply.code() {
-        "FP017" => return NotBegun::Blocked(format!("{}; {}", reply.message(), reply.hint().unwrap_or_default())),
+        "FP017" => {
+            let obstacle = format!("{}; {}", reply.message(), reply.hint().unwrap_or_default());
+            return NotBegun::Blocked { lock: reply.detail().unwrap_or_default().to_owned(), obstacle };
+        }
         "FP013" => format!(
             "{}, so an older holder could still write it, and the work has not run. If row-level security may hide the row, \
              set the tenant in the `setup` of `fenced_with` or `run_fenced_with`. Use `missing_ok` only for a row that may \
              really be new, since it leaves a hidden row unprotected",
             reply.message()
         ),
-        UNDEFINED_FUNCTION if reply.message().contains("fencepost_advance_rows") => format!(
+        // A function that a user's trigger lacks has the same code, but a context.
+        UNDEFINED_FUNCTION if reply.r#where().is_none() => format!(
             "{table} is not a strict table of this release, so the work has not run; run `fencepost fence-table --strict \
              {table}`, which also refreshes an older table"
         ),
-        _ if was_open => "a transaction is open on a connection of the pool, so the work has not run, and that \
-                          transaction is rolled back; begin transactions with `pool.begin()`, and never with a BEGIN \
-                          statement on the pool"
-            .to_owned(),
+        UNKNOWN_SCHEMA => {
+            format!("{}, so the work has not run; name the table as the database spells it", reply.message())
+        }
         _ => return explain_refusal(error).into(),
     };
     Error::Invalid(refusal).into()

@@ -1,6 +1,6 @@
 //! A row that a fenced transaction reads, with the lease that protects it.
 
-use std::fmt;
+use std::{fmt, slice};
 
 use sqlx::{Encode, Type};
 
@@ -15,8 +15,8 @@ use crate::{Correctness, ErrorKind, Lease, lock::Several};
 pub struct Row<'a, DB: Database> {
     /// Empty until `run_fenced` has taken the only lock.
     lock: String,
-    /// `None` until `run_fenced` has taken the lock, or if it is not among those that were acquired together.
-    lease: Option<&'a Lease<Correctness>>,
+    /// The leases that were acquired together with that lock. Empty until `run_fenced` has taken them.
+    leases: &'a [Lease<Correctness>],
     pub(super) address: Address<DB>,
     pub(super) missing_ok: bool,
 }
@@ -26,27 +26,27 @@ impl<'a, DB: Database> Row<'a, DB> {
     ///
     /// The row belongs to the one lock that `run_fenced` takes.
     pub fn of(table: &str) -> Self {
-        Self::with("", None, table)
+        Self::with("", &[], table)
     }
 
     /// Like [`of`](Self::of), for a row that is protected by `lock`, one of several that `run_fenced` takes.
     pub fn under(lock: &str, table: &str) -> Self {
-        Self::with(lock, None, table)
+        Self::with(lock, &[], table)
     }
 
     /// Like [`of`](Self::of), for a row that is protected by a lease that you already hold.
     pub fn new(lease: &'a Lease<Correctness>, table: &str) -> Self {
-        Self::with(lease.name().as_str(), Some(lease), table)
+        Self::with(lease.name().as_str(), slice::from_ref(lease), table)
     }
 
     /// Like [`new`](Self::new), for a row that is protected by `lock`, one of [several](Several) locks taken together.
     pub fn among(several: &'a Several<Correctness>, lock: &str, table: &str) -> Self {
-        Self::with(lock, lease_of(lock, several.leases()), table)
+        Self::with(lock, several.leases(), table)
     }
 
-    fn with(lock: &str, lease: Option<&'a Lease<Correctness>>, table: &str) -> Self {
+    fn with(lock: &str, leases: &'a [Lease<Correctness>], table: &str) -> Self {
         let address = Address { table: table.to_owned(), column: "fence".to_owned(), key: Vec::new() };
-        Self { lock: lock.to_owned(), lease, address, missing_ok: false }
+        Self { lock: lock.to_owned(), leases, address, missing_ok: false }
     }
 
     /// Identifies the row by its primary key or another unique key. For a composite key, call this once per column.
@@ -82,21 +82,21 @@ impl<'a, DB: Database> Row<'a, DB> {
         if let ("", Some(only), None) = (self.lock.as_str(), names.next(), names.next()) {
             only.as_str().clone_into(&mut self.lock);
         }
-        self.lease = self.lease.or_else(|| lease_of(&self.lock, leases));
+        if self.leases.is_empty() {
+            self.leases = leases;
+        }
         self
     }
 
-    /// Whether the row is fully named, and its lease lasts.
-    pub(super) fn check(&self) -> Result<(), Error> {
+    pub(super) fn check_key(&self) -> Result<(), Error> {
         if self.address.key.is_empty() {
             return Err(Error::Invalid(format!("a row of {} has no key; name it with `key`", self.address.table)));
         }
-        Ok(self.lease()?.check()?)
+        Ok(())
     }
 
-    /// Whether the caller has passed a lease of its own for this row.
-    pub(super) fn has_lease(&self) -> bool {
-        self.lease.is_some()
+    pub(super) fn leases(&self) -> &'a [Lease<Correctness>] {
+        self.leases
     }
 
     pub(super) fn lock(&self) -> &str {
@@ -119,7 +119,8 @@ impl<'a, DB: Database> Row<'a, DB> {
     }
 
     pub(super) fn lease(&self) -> Result<&'a Lease<Correctness>, Error> {
-        self.lease.ok_or_else(|| {
+        let has_lock = |lease: &&Lease<Correctness>| lease.names().any(|name| name.as_str() == self.lock);
+        self.leases.iter().find(has_lock).ok_or_else(|| {
             Error::Invalid(match self.lock.as_str() {
                 "" => format!(
                     "a row of {} names no lock; write `Row::under(lock, table)` if `run_fenced` takes several locks, \
@@ -136,8 +137,4 @@ impl<DB: Database> fmt::Debug for Row<'_, DB> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Row").field("lock", &self.lock).field("table", &self.address.table).finish_non_exhaustive()
     }
-}
-
-fn lease_of<'a>(lock: &str, leases: &'a [Lease<Correctness>]) -> Option<&'a Lease<Correctness>> {
-    leases.iter().find(|lease| lease.names().any(|name| name.as_str() == lock))
 }

@@ -4,27 +4,23 @@
 //!
 //! **The result is the transaction's, whatever happens to the lease during or after the commit.** The table has accepted
 //! the fence by then, and an error would make the caller repeat work that is done. This is the one exception to rule L1.
-//!
-//! **A loss drops the whole transaction, but only until the work has returned.** Rejected: dropping only the work, which
-//! can leave a MySQL connection in a state where even the rollback gets no reply.
 
 use std::{
     panic::{AssertUnwindSafe, resume_unwind},
-    pin::pin,
     slice,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
+use fencepost_core::clock::{BootClock, Clock};
 use futures_util::FutureExt;
 use sqlx::Pool;
 
 use super::{
     Database, Error, Row,
-    database::{Call, Setup, Statement},
+    call::{Call, Setup, Statement},
     fenced,
 };
 use crate::{
-    Correctness, Lease,
+    Correctness, Lease, Wait,
     lock::{LockRequest, Several, SeveralRequest},
     scope::{Scope, Take},
 };
@@ -39,6 +35,9 @@ impl LockRequest<Correctness> {
     /// **The database decides the result.** Once it has committed, you get `Ok` even if the lease ends at that moment,
     /// because the table has accepted the fence. If the lease ends earlier, the work is dropped and rolled back.
     ///
+    /// The request's `wait` covers both the lock and a named row that another transaction has locked. Such a row always
+    /// gets at least a second, since the last holder may be committing.
+    ///
     /// # Errors
     /// Fails with [`Error::Busy`] if the wait timeout expires, with [`Error::Lease`] if the store fails or the lease
     /// ends before the commit, and otherwise as [`fenced`](super::fenced()) does. Nothing is committed after an error, unless
@@ -52,7 +51,7 @@ impl LockRequest<Correctness> {
         rows: impl Into<Vec<Row<'static, DB>>>,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, slice::from_ref, pool, rows.into(), None, work).await
+        run(self.options.wait, self, slice::from_ref, pool, rows.into(), None, work).await
     }
 
     /// Like [`run_fenced`](Self::run_fenced), but runs the statement that `setup` returns first in each transaction, for
@@ -70,7 +69,7 @@ impl LockRequest<Correctness> {
         setup: impl Fn() -> Statement<DB> + Sync,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, slice::from_ref, pool, rows.into(), Some(&setup), work).await
+        run(self.options.wait, self, slice::from_ref, pool, rows.into(), Some(&setup), work).await
     }
 }
 
@@ -88,7 +87,7 @@ impl SeveralRequest<Correctness> {
         rows: impl Into<Vec<Row<'static, DB>>>,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, Several::leases, pool, rows.into(), None, work).await
+        run(self.options.wait, self, Several::leases, pool, rows.into(), None, work).await
     }
 
     /// Like [`run_fenced`](Self::run_fenced), but runs the statement that `setup` returns first in each transaction, for
@@ -106,11 +105,12 @@ impl SeveralRequest<Correctness> {
         setup: impl Fn() -> Statement<DB> + Sync,
         work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
     ) -> Result<T, E> {
-        run(self, Several::leases, pool, rows.into(), Some(&setup), work).await
+        run(self.options.wait, self, Several::leases, pool, rows.into(), Some(&setup), work).await
     }
 }
 
 async fn run<R: Take, DB: Database, T, E: From<Error>>(
+    wait: Wait,
     request: R,
     leases_of: fn(&R::Guard) -> &[Lease<Correctness>],
     pool: &Pool<DB>,
@@ -118,23 +118,13 @@ async fn run<R: Take, DB: Database, T, E: From<Error>>(
     setup: Option<Setup<'_, DB>>,
     work: impl AsyncFnOnce(&mut DB::Connection) -> Result<T, E>,
 ) -> Result<T, E> {
+    let began = BootClock.now();
     let scope = Scope::new(request.take().await.map_err(Error::from)?);
-    let has_worked = AtomicBool::new(false);
     let transaction = async {
         let leases = leases_of(&scope.guard);
-        let shares_lease = rows.iter().any(Row::has_lease);
         let rows: Vec<_> = rows.into_iter().map(|row| row.held_by(leases)).collect();
-        let mut transaction = pin!(fenced::run(pool, Call { rows: &rows, setup, shares_lease }, async |db| {
-            let done = work(db).await;
-            has_worked.store(true, Relaxed);
-            done
-        }));
-        let loss = tokio::select! {
-            biased;
-            outcome = &mut transaction => return outcome,
-            loss = scope.lost() => loss,
-        };
-        if has_worked.load(Relaxed) { transaction.await } else { Err(Error::Lease(loss.not_applied()).into()) }
+        let left = wait.left_after(BootClock.now().since(began));
+        fenced::run(pool, &Call::new(&rows, setup, leases)?, left, work).await
     };
 
     // The panic goes on after the release, as in `run`.

@@ -14,7 +14,7 @@
 //! **A plain query tries first where it need not undo a lock,** since the server compiles the block of `lock_wait.sql`
 //! for each request. Rejected: Python's try at several locks with session locks. It pays only as a prepared statement.
 
-use std::{collections::BTreeMap, sync::LazyLock, time::Duration};
+use std::{collections::BTreeMap, iter, sync::LazyLock, time::Duration};
 
 use fencepost_core::{
     advisory,
@@ -42,7 +42,7 @@ const SHORT_WAIT: Duration = Duration::from_secs(10);
 /// The most that a request asks for.
 const LONGEST_WAIT: Duration = Duration::from_secs(60);
 
-/// Takes the locks in `names` inside your PostgreSQL transaction, and holds them until it ends.
+/// Takes one lock or several inside your PostgreSQL transaction, and holds them until it ends.
 ///
 /// Choose this when all of the work is one transaction. The locks and your writes end together, whether by commit,
 /// rollback or a broken connection, so you need no store, lease or fence. It also works behind PgBouncer.
@@ -58,7 +58,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 ///
 /// async fn book(pool: &sqlx::PgPool, room: i64, day: &str) -> Result<bool, Error> {
 ///     let mut transaction = pool.begin().await?;
-///     transaction_lock(&mut transaction, [format!("rooms/{room}")], Duration::from_secs(5)).await?;
+///     transaction_lock(&mut transaction, format!("rooms/{room}"), Duration::from_secs(5)).await?;
 ///     let insert = "INSERT INTO bookings SELECT $1, $2
 ///         WHERE NOT EXISTS (SELECT FROM bookings WHERE room = $1 AND day = $2)";
 ///     let booked = sqlx::query(insert).bind(room).bind(day).execute(&mut *transaction).await?;
@@ -90,9 +90,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(60);
 /// # Cancel safety
 /// This call is cancel safe. The connection stays busy until its [turn in the queue](#fairness) has ended, and the
 /// transaction may then have some of the locks. So limit the call with `wait` rather than by dropping it.
-pub async fn transaction_lock(
+pub async fn transaction_lock<Form>(
     db: &mut PgConnection,
-    names: impl IntoIterator<Item = impl AsRef<str>>,
+    names: impl LockNames<Form>,
     wait: impl Into<Wait>,
 ) -> Result<(), Error> {
     transaction_lock_in(db, &Namespace::default(), names, wait).await
@@ -105,14 +105,34 @@ pub async fn transaction_lock(
 ///
 /// # Cancel safety
 /// The same as for [`transaction_lock`].
-pub async fn transaction_lock_in(
+pub async fn transaction_lock_in<Form>(
     db: &mut PgConnection,
     namespace: &Namespace,
-    names: impl IntoIterator<Item = impl AsRef<str>>,
+    names: impl LockNames<Form>,
     wait: impl Into<Wait>,
 ) -> Result<(), Error> {
-    let locks = by_key(namespace, names)?;
+    let locks = by_key(namespace, names.into_names())?;
     boxed(take(db, locks, wait.into(), Turns::Growing)).await
+}
+
+/// The names that [`transaction_lock`] accepts: one string, or anything that iterates over strings.
+///
+/// The compiler infers `Form`, which only keeps those two cases apart.
+pub trait LockNames<Form> {
+    /// Returns each name.
+    fn into_names(self) -> impl Iterator<Item = impl AsRef<str>>;
+}
+
+impl<Name: AsRef<str>> LockNames<()> for Name {
+    fn into_names(self) -> impl Iterator<Item = impl AsRef<str>> {
+        iter::once(self)
+    }
+}
+
+impl<Names: IntoIterator<Item: AsRef<str>>> LockNames<[(); 0]> for Names {
+    fn into_names(self) -> impl Iterator<Item = impl AsRef<str>> {
+        self.into_iter()
+    }
 }
 
 /// How long each request of a wait stays in the server's queue.

@@ -156,6 +156,7 @@ impl TransactionOnce {
     /// # Errors
     /// Returns the error of `work`, or one of these:
     /// - [`Error::Refused`] if the call may neither do the work nor have its result. It has the HTTP status to send.
+    /// - [`Error::InvalidKey`] if the key is empty, too long, or has a control character.
     /// - [`Error::Invalid`] if an option is not valid, the table is missing, or `sqlx` has begun no transaction. You also
     ///   get it if the stored result is not a `T`, or if the work has caught a database error or ended the transaction.
     /// - [`Error::Database`] for other failures of the database.
@@ -191,7 +192,7 @@ impl TransactionOnce {
     }
 
     fn checked(self, db: &PgConnection) -> Result<Call, Error> {
-        let key = LockName::called("key", &self.key).map_err(invalid)?;
+        let key = LockName::called("key", &self.key).map_err(Error::InvalidKey)?;
         let table = checked_table(&self.table).map_err(Error::Invalid)?;
         let seconds = match self.keep_for {
             Duration::MAX => None,

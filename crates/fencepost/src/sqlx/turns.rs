@@ -17,7 +17,7 @@ use fencepost_core::{
 use sqlx::Pool;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 
-use super::{Database, Error, database::Call};
+use super::{Database, Error, call::Call};
 
 /// A shorter wait is normal for a leader that writes several batches at once.
 const WARN_AFTER: Duration = Duration::from_secs(5);
@@ -50,8 +50,7 @@ pub(super) async fn take<DB: Database>(pool: &Pool<DB>, call: &Call<'_, DB>) -> 
     let mut uses = OUTER.try_with(Vec::clone).unwrap_or_default();
     let mut guards = Vec::new();
     // One order for all calls, so that they don't deadlock.
-    let shared = call.rows.iter().filter(|_| call.shares_lease);
-    let leases = shared.map(|row| Ok(*row.lease()?.owner())).collect::<Result<BTreeSet<_>, Error>>()?;
+    let leases: BTreeSet<_> = call.leases.iter().filter(|_| call.shares_lease).map(|lease| *lease.owner()).collect();
     for lease in leases {
         let own = Use { lease, pool: std::ptr::from_ref(pool.options()).addr() };
         if uses.contains(&own) {

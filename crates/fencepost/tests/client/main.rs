@@ -40,6 +40,7 @@ mod scoped;
 mod settings;
 mod several;
 mod shards;
+mod sqlx_errors;
 mod stored_values;
 mod table_cases;
 mod table_cuts;
@@ -66,7 +67,15 @@ async fn open(name: &str) -> Locks<Correctness> {
     Locks::open(&format!("memory:{name}")).await.unwrap().fenced().unwrap()
 }
 
-/// The same on a clock that only the test moves.
+/// A client that hears of no loss until it asks the store, like one that was paused. The store reports to another one.
+fn open_unaware() -> Locks<Correctness> {
+    let store = Arc::new(fencepost::memory::MemoryStore::new());
+    let open = || Locks::with_store(store.clone(), Arc::new(fencepost::clock::BootClock)).unwrap();
+    std::mem::forget(open());
+    open()
+}
+
+/// Like `open`, on a clock that only the test moves.
 async fn open_on(name: &str, clock: &ManualClock) -> Locks<Correctness> {
     let url = format!("memory:{name}");
     Locks::builder(&url).clock(Arc::new(clock.clone())).open().await.unwrap().fenced().unwrap()

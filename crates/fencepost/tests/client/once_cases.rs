@@ -124,6 +124,7 @@ async fn check_call(call: &Value, db: &mut PgConnection) {
             ];
             causes.into_iter().find(|(cause, _)| message.contains(cause)).map_or("invalid", |(_, outcome)| outcome)
         }
+        Err(Failure::Call(Error::InvalidKey(_))) => "invalid",
         Err(Failure::Call(Error::Database(_))) => "database",
         Err(unknown) => panic!("{unknown:?}"),
     };

@@ -114,8 +114,9 @@ impl Program {
             Self::ReadsTaskLocal => receipt.text = USER.get().to_owned(),
             Self::ReadsSpan => receipt.text = tracing::Span::current().metadata().unwrap().name().to_owned(),
             Self::ReadsSettings => {
-                let settings =
-                    "SELECT string_agg(name || setting, ',' ORDER BY name) FROM pg_settings WHERE name !~ 'plpgsql'";
+                // A fenced transaction has the server look for a closed connection, as the manual says.
+                let settings = "SELECT string_agg(name || setting, ',' ORDER BY name) FROM pg_settings \
+                                WHERE name !~ 'plpgsql|client_connection_check_interval'";
                 receipt.text = sqlx::query_scalar(settings).fetch_one(db).await?;
             }
             Self::AwaitsTask => receipt.text = tokio::spawn(async { "from a task".to_owned() }).await.unwrap(),

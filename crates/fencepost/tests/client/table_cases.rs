@@ -5,13 +5,13 @@ use std::time::Duration;
 use fencepost::{
     Correctness, ErrorKind, Locks, Namespace,
     clock::ManualClock,
-    sqlx::{Error, Row, transaction_lock_in},
+    sqlx::{Error, Row, fenced, transaction_lock_in},
     stores::postgres::fenced::FencedTable,
 };
-use fencepost_servers::{Network, PostgresServer};
+use fencepost_servers::{ClientLog, Network, PostgresServer};
 use serde_json::Value;
 use sqlx::{Connection, Executor, PgConnection, PgPool, Postgres, Row as _};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
     open_on,
@@ -38,6 +38,7 @@ pub(crate) fn texts(value: &Value) -> Vec<&'static str> {
 #[derive(Debug)]
 pub(crate) enum Failure {
     Thrown,
+    TimedOut,
     Call(Error),
 }
 
@@ -126,32 +127,75 @@ impl Bank {
             (None, None) => self.call(case, &pool).await,
             unknown => panic!("{unknown:?}"),
         };
+        let left: String = pool.fetch_one(text(&self.table["left_in_session"])).await.unwrap().get(0);
+        assert_eq!(left, "", "{}", case["name"]);
         pool.close().await;
         result
     }
 
     async fn call(&self, case: &Value, pool: &PgPool) -> Result<u8, Failure> {
         let names = texts(&case["locks"]);
-        let row = |named: &Value| {
-            let table = text(&named["table"]);
-            let row = if names.len() == 1 { Row::of(table) } else { Row::under(text(&named["lock"]), table) };
-            let row = named["key"].as_object().unwrap().iter().fold(row, |row, (column, key)| match key.as_i64() {
-                Some(number) => row.key(column, number),
-                None => row.key(column, text(key)),
-            });
-            if named["missing_ok"] == true { row.missing_ok() } else { row }
-        };
-        let rows: Vec<Row<'_, Postgres>> = list(&case["rows"]).iter().map(row).collect();
         let work = async |db: &mut PgConnection| {
             for step in list(&case["work"]) {
                 self.step(step, db).await?;
             }
             Ok(7)
         };
-        match names[..] {
-            [name] => self.locks.lock(name).wait(Duration::ZERO).run_fenced(pool, rows, work).await,
-            _ => self.locks.several(names).wait(Duration::ZERO).run_fenced(pool, rows, work).await,
+
+        if case["passes_lease"] == true {
+            let mut held = self.locks.several(names).await.unwrap();
+            let rows = rows(case, |lock, table| Row::among(&held, lock, table));
+            let fence = held.leases()[0].fence().get();
+            // `fenced` has no wait timeout, so its documentation says to put one around it.
+            let limit = if case["outcome"][0] == "busy" { Duration::from_secs(1) } else { PATIENCE };
+            let call = async { timeout(limit, fenced(pool, &rows, work)).await.unwrap_or(Err(Failure::TimedOut)) };
+            let result = self.behind_blocker(case, fence, call).await;
+            _ = held.release().await.unwrap();
+            return result;
         }
+
+        let wait = Duration::from_millis(case["wait_ms"].as_u64().unwrap_or(0));
+        let call = async {
+            match (&names[..], case["setup"].is_string()) {
+                (&[name], false) => {
+                    self.locks.lock(name).wait(wait).run_fenced(pool, rows(case, |_, table| Row::of(table)), work).await
+                }
+                (_, false) => self.locks.several(names).wait(wait).run_fenced(pool, rows(case, Row::under), work).await,
+                (_, true) => {
+                    let setup = || sqlx::query(text(&case["setup"]));
+                    self.locks
+                        .several(names)
+                        .wait(wait)
+                        .run_fenced_with(pool, rows(case, Row::under), setup, work)
+                        .await
+                }
+            }
+        };
+        self.behind_blocker(case, 0, call).await
+    }
+
+    /// Runs the call while the other connection has a transaction with the case's `blocker`, if there is one.
+    async fn behind_blocker<T>(&self, case: &Value, fence: u64, call: impl Future<Output = T>) -> T {
+        let call = Box::pin(call);
+        let Some(blocker) = case["blocker"].as_str() else { return call.await };
+        let mut other = self.other.acquire().await.unwrap();
+        other.execute(static_sql(format!("BEGIN; {}", blocker.replace("{fence}", &fence.to_string())))).await.unwrap();
+
+        let log = ClientLog::begin();
+        let began = Instant::now();
+        let unblock = async {
+            if case["unblock"] == "after_warning" {
+                while log.warnings("is waiting") == 0 {
+                    sleep(Duration::from_millis(20)).await;
+                }
+                other.execute("ROLLBACK").await.unwrap();
+            }
+        };
+        let (result, ()) = tokio::join!(call, unblock);
+        let least = Duration::from_millis(case["min_ms"].as_u64().unwrap_or(0));
+        assert!(began.elapsed() >= least, "{} has ended after {:?}", case["name"], began.elapsed());
+        other.execute("ROLLBACK").await.unwrap();
+        result
     }
 
     async fn step(&self, step: &Value, db: &mut PgConnection) -> Result<(), Failure> {
@@ -193,11 +237,25 @@ impl Bank {
     }
 }
 
+/// Names the case's rows. `new` gets the lock and the table.
+fn rows<'a>(case: &Value, new: impl Fn(&str, &str) -> Row<'a, Postgres>) -> Vec<Row<'a, Postgres>> {
+    let row = |named: &Value| {
+        let row = new(text(&named["lock"]), text(&named["table"]));
+        let row = named["key"].as_object().unwrap().iter().fold(row, |row, (column, key)| match key.as_i64() {
+            Some(number) => row.key(column, number),
+            None => row.key(column, text(key)),
+        });
+        if named["missing_ok"] == true { row.missing_ok() } else { row }
+    };
+    list(&case["rows"]).iter().map(row).collect()
+}
+
 fn outcome(result: &Result<u8, Failure>) -> &'static str {
     let error = match result {
         Ok(7) => return "committed",
         Ok(_) => return "another result",
         Err(Failure::Thrown) => return "thrown",
+        Err(Failure::TimedOut) => return "busy",
         Err(Failure::Call(error)) => error,
     };
     match error {
@@ -208,9 +266,11 @@ fn outcome(result: &Result<u8, Failure>) -> &'static str {
         Error::WrongLock(_) => "wrong_lock",
         Error::Aborted => "aborted",
         Error::Database(_) => "database",
-        Error::Invalid(message) if message.contains("does not exist") => "missing_row",
-        Error::Invalid(message) if message.contains("late write") => "not_strict",
+        Error::Invalid(message) if message.contains("or is hidden") => "missing_row",
+        Error::Invalid(message) if message.contains("is not a strict table") => "not_strict",
+        Error::Invalid(message) if message.contains("the lease is still valid") => "foreign_fence",
         Error::Invalid(message) if message.starts_with("a transaction is open") => "open_transaction",
+        Error::Invalid(_) => "invalid",
         _ => "another error",
     }
 }

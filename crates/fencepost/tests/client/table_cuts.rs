@@ -35,8 +35,8 @@ async fn the_database_agrees_with_the_outcome_wherever_the_connection_is_cut() {
     let state = || server.value("postgres", "SELECT (SELECT sum(sold) FROM items) || ' ' || count(*) FROM sales");
     let mut sales = 0;
 
-    // The requests are the advance, the two of the work, the check and the commit.
-    for place in 0..5 {
+    // The requests are `BEGIN`, the advance, the two of the work, the check and the commit.
+    for place in 0..6 {
         for cut in [Cut::BeforeRequest, Cut::LateRequest, Cut::BeforeReply, Cut::InsideReply] {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("postgres://postgres@{}/postgres?sslmode=disable", listener.local_addr().unwrap());
@@ -52,9 +52,9 @@ async fn the_database_agrees_with_the_outcome_wherever_the_connection_is_cut() {
             };
 
             let error = sell().await.unwrap_err();
-            assert_eq!(matches!(error, Error::CommitUnknown(_)), place == 4, "{place} {cut:?}: {error}");
+            assert_eq!(matches!(error, Error::CommitUnknown(_)), place == 5, "{place} {cut:?}: {error}");
             sell().await.expect("the next call works");
-            sales += if place == 4 && cut != Cut::BeforeRequest { 2 } else { 1 };
+            sales += if place == 5 && cut != Cut::BeforeRequest { 2 } else { 1 };
             assert_eq!(state(), format!("{sales} {sales}"), "{place} {cut:?}: {error}");
             relay.abort();
         }

@@ -27,7 +27,7 @@ macro_rules! serves_all_kinds {
     ($db:ty, $url:expr, $clerk:expr, $end:expr) => {
         let owner = Pool::<$db>::connect(&$url).await.unwrap();
         let clerk = Pool::<$db>::connect(&$clerk).await.unwrap();
-        let locks = open(&format!("kinds{}", $url.replace(|c: char| !c.is_ascii_digit(), ""))).await;
+        let locks = crate::open_unaware();
         let count = async |rows: String| {
             let count = static_sql(format!("SELECT COUNT(*) FROM {rows}"));
             query_scalar::<$db, i64>(count).fetch_one(&owner).await.unwrap()
@@ -139,7 +139,7 @@ async fn sqlx_serves_frozen_rows_views_and_column_grants_on_mariadb() {
 
     // The victim of a deadlock has committed nothing, so it learns that it is late.
     let pool = Pool::<sqlx::MySql>::connect(&url).await.unwrap();
-    let locks = open("kinds-victim").await;
+    let locks = crate::open_unaware();
     let late = take(&locks, "victim").await;
     let rows = [Row::new(&late, "invoices").key("id", 10).missing_ok()];
     let outcome = fenced(&pool, &rows, async |db| {

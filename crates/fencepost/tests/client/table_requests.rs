@@ -32,7 +32,7 @@ type Requests = Arc<Mutex<Vec<Vec<u8>>>>;
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn a_fenced_transaction_adds_three_requests_for_any_number_of_rows() {
+async fn a_fenced_transaction_adds_four_requests_for_any_number_of_rows() {
     let server = shop().await;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("postgres://postgres@{}/postgres?sslmode=disable", listener.local_addr().unwrap());
@@ -60,7 +60,7 @@ async fn a_fenced_transaction_adds_three_requests_for_any_number_of_rows() {
 
     for count in [1, 2] {
         let (pings, sent): (Vec<_>, Vec<_>) = sell(count).await.into_iter().partition(|request| request == PING);
-        assert_eq!((sent.len(), pings.len()), (SALE.len() + 3, 2), "{count} rows");
+        assert_eq!((sent.len(), pings.len()), (SALE.len() + 4, 2), "{count} rows");
     }
 }
 

@@ -11,8 +11,9 @@ use fencepost::{
 };
 use fencepost_servers::{ClientLog, MysqlServer, PgBouncer, PostgresServer};
 use sqlx::{Executor, PgPool, Pool, postgres::PgConnectOptions, query, query_scalar};
+use tokio::{sync::Notify, time::timeout};
 
-use super::{held, open, open_on};
+use super::{held, open, open_on, open_unaware, table_faults::PATIENCE};
 
 const TABLES: &str = "CREATE TABLE accounts (id INT PRIMARY KEY, balance BIGINT); \
     INSERT INTO accounts VALUES (1, 100), (2, 100), (3, 100), (4, 100), (5, 100), (6, 100); \
@@ -35,7 +36,7 @@ macro_rules! keeps_all_promises {
             fenced(&pool, rows, async |db| Ok::<_, Error>(db.execute(sql).await.map(drop)?)).await
         };
         let account = |lease, id: i32| Row::new(lease, "accounts").key("id", id);
-        let locks = open(&$url.replace(|c: char| !c.is_ascii_digit(), "")).await;
+        let locks = open_unaware();
         let has_functions = <$db as sqlx::Database>::NAME == "PostgreSQL";
         let transfer = "UPDATE accounts SET balance = balance + CASE id WHEN 1 THEN -5 ELSE 5 END WHERE id IN (1, 2)";
 
@@ -66,6 +67,11 @@ macro_rules! keeps_all_promises {
         });
         assert_eq!(task.await.unwrap().unwrap(), 2);
         assert_eq!(number("SELECT balance FROM accounts WHERE id = 2").await, 110);
+
+        // A lock counts although no row names it.
+        let rows = [Row::under("계좌/2", "accounts").key("id", 2)];
+        let unnamed = locks.several(["계좌/1", "계좌/2"]).run_fenced(&pool, rows, async |db| db.execute(transfer).await);
+        assert_eq!(unnamed.await.unwrap().rows_affected(), 2);
 
         // The one call takes the locks too, and is `Send` as well.
         let own = pool.clone();
@@ -126,6 +132,29 @@ macro_rules! keeps_all_promises {
             std::future::pending::<Result<(), Error>>().await
         });
         assert_matches!(outcome.await, Err(Error::Lease(_)));
+
+        // So does `fenced`, and the next holder gets the row although a statement of the work is still running.
+        let hanging = take(&slow, "ending").await;
+        let rows = [account(&hanging, 6)];
+        let has_written = Notify::new();
+        let call = fenced(&pool, &rows, async |db| {
+            db.execute("UPDATE accounts SET balance = 0 WHERE id = 6").await?;
+            has_written.notify_one();
+            Ok(db.execute(if has_functions { "SELECT pg_sleep(600)" } else { "SELECT SLEEP(600)" }).await?)
+        });
+        let lose = async {
+            has_written.notified().await;
+            clock.advance(Duration::from_secs(7200));
+        };
+        let outcome = timeout(PATIENCE, async { tokio::join!(call, lose).0 }).await.expect("the call has ended");
+        assert_matches!(outcome, Err(error @ Error::Lease(_)) if error.status() == 503);
+        let next = slow.lock("ending").wait(PATIENCE).run_fenced(&pool, [Row::of("accounts").key("id", 6)], async |_| Ok(()));
+        assert_matches!(next.await, Ok::<_, Error>(()));
+        assert_eq!(number("SELECT balance FROM accounts WHERE id = 6").await, 100);
+
+        // A row has the fence of another store, so a retry would not help.
+        let foreign = take(&open_unaware(), "ending").await;
+        assert_matches!(run(&[account(&foreign, 6)], REFUND).await, Err(Error::Invalid(advice)) if advice.contains("another store"));
 
         for (rows, message) in [
             (vec![], "no row"),

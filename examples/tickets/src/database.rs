@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fencepost::{
-    sqlx::transaction_lock,
+    sqlx::{create_once_table, transaction_lock},
     stores::postgres::{fenced::FencedTable, migrate_url},
     url::StoreUrl,
 };
@@ -44,11 +44,12 @@ async fn set_up(pool: &PgPool, database_url: &str, store_url: &str) -> anyhow::R
 /// Stands for your own migrations.
 async fn create_tables(pool: &PgPool) -> anyhow::Result<()> {
     let mut transaction = pool.begin().await?;
-    transaction_lock(&mut transaction, ["schema"], Duration::from_secs(60)).await?;
+    transaction_lock(&mut transaction, "schema", Duration::from_secs(60)).await?;
 
     let exists = "SELECT EXISTS (SELECT FROM pg_tables WHERE schemaname = current_schema AND tablename = 'shows')";
     if !sqlx::query_scalar::<_, bool>(exists).fetch_one(&mut *transaction).await? {
         sqlx::raw_sql(include_str!("schema.sql")).execute(&mut *transaction).await?;
+        create_once_table(&mut *transaction).await?;
     }
 
     Ok(transaction.commit().await?)

@@ -10,7 +10,7 @@ use fencepost::{ErrorKind, error::Applied};
 
 #[derive(Debug)]
 pub enum Failure {
-    /// The same request would fail again.
+    /// The request itself is at fault, or conflicts with another.
     Refused(StatusCode, &'static str),
     /// The client may try again after this time.
     RateLimited(Duration),
@@ -35,11 +35,12 @@ impl From<fencepost::Error> for Failure {
 
 impl From<fencepost::sqlx::Error> for Failure {
     fn from(error: fencepost::sqlx::Error) -> Self {
-        use fencepost::sqlx::Error;
-        match error {
-            Error::Stale(_) => Self::TryAgain(error.into()),
-            Error::Busy(error) | Error::Lease(error) => error.into(),
-            Error::Database(error) => error.into(),
+        match error.status() {
+            400 => Self::Refused(StatusCode::BAD_REQUEST, "the key is too long or not valid"),
+            409 => Self::Refused(StatusCode::CONFLICT, "a request with this key is under way"),
+            410 => Self::Refused(StatusCode::GONE, "the work is done, but its result is gone"),
+            422 => Self::Refused(StatusCode::UNPROCESSABLE_ENTITY, "another request has used this key"),
+            503 => Self::TryAgain(error.into()),
             _ => Self::Unknown(error.into()),
         }
     }
@@ -47,10 +48,7 @@ impl From<fencepost::sqlx::Error> for Failure {
 
 impl From<sqlx::Error> for Failure {
     fn from(error: sqlx::Error) -> Self {
-        match error {
-            sqlx::Error::PoolTimedOut => Self::TryAgain(error.into()),
-            _ => Self::Unknown(error.into()), // a connection can break during the commit
-        }
+        fencepost::sqlx::Error::from(error).into()
     }
 }
 

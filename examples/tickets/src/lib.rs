@@ -5,6 +5,7 @@ mod cache;
 mod database;
 mod failure;
 mod health;
+mod idempotency_key;
 mod payments;
 mod sales;
 mod transfers;

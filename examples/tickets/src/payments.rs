@@ -2,18 +2,14 @@
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{
-    Json,
-    extract::State,
-    http::{HeaderMap, StatusCode},
-};
+use axum::{Json, extract::State, http::StatusCode};
 use fencepost::{
     Correctness, Locks,
     once::{Ran, Refusal},
 };
 use serde::{Deserialize, Serialize};
 
-use crate::{Shop, failure::Failure};
+use crate::{Shop, failure::Failure, idempotency_key::IdempotencyKey};
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub struct Payment {
@@ -23,12 +19,9 @@ pub struct Payment {
 
 pub async fn pay(
     State(shop): State<Arc<Shop>>,
-    headers: HeaderMap,
+    IdempotencyKey(key): IdempotencyKey,
     Json(payment): Json<Payment>,
 ) -> Result<String, Failure> {
-    let key = headers.get("idempotency-key").and_then(|key| key.to_str().ok()).filter(|key| !key.is_empty());
-    let key = key.ok_or(Failure::Refused(StatusCode::BAD_REQUEST, "send the header Idempotency-Key"))?;
-
     let key = format!("payments/{}/{key}", payment.account); // two customers can choose the same key
     let charge = shop.provider.clone().charge(key.clone(), payment);
     charge_once(&shop.locks, &key, payment.amount, charge).await

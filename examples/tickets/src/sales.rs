@@ -1,40 +1,48 @@
-//! Sells each seat once: a lease, a fenced transaction and a rate limit.
+//! Sells each seat once, and one seat for each order: a fenced transaction, an idempotency key and a rate limit.
 
 use std::{sync::Arc, time::Duration};
 
 use axum::{Json, extract::State, http::StatusCode};
 use fencepost::{
     patterns::rate::{self, Decision, Rate},
-    sqlx::Row,
+    sqlx::{Row, transaction_once},
 };
 use serde::{Deserialize, Serialize};
 use sqlx::{PgConnection, PgPool};
 
-use crate::{Shop, TTL, WAIT, failure::Failure};
+use crate::{Shop, TTL, WAIT, failure::Failure, idempotency_key::IdempotencyKey};
 
-#[derive(Deserialize)]
+#[derive(Deserialize, Serialize)]
 pub struct Order {
     show: i64,
     buyer: String,
 }
 
-#[derive(Serialize)]
+#[derive(Deserialize, Serialize)]
 pub struct Ticket {
     seat: i64,
 }
 
-pub async fn sell(State(shop): State<Arc<Shop>>, Json(order): Json<Order>) -> Result<Json<Ticket>, Failure> {
-    if order.buyer.len() > 256 || order.buyer.contains('\0') {
-        return Err(Failure::Refused(StatusCode::BAD_REQUEST, "a buyer has at most 256 bytes, and no NUL"));
+pub async fn sell(
+    State(shop): State<Arc<Shop>>,
+    IdempotencyKey(key): IdempotencyKey,
+    Json(order): Json<Order>,
+) -> Result<Json<Ticket>, Failure> {
+    if order.buyer.len() > 256 || order.buyer.contains(['\0', '/']) {
+        return Err(Failure::Refused(StatusCode::BAD_REQUEST, "a buyer has at most 256 bytes, and no NUL or slash"));
     }
     limit_rate(&shop, &order.buyer).await?;
+
+    let key = format!("sales/{}/{key}", order.buyer); // two buyers can choose the same key
+    let once = transaction_once(&key).fingerprint_json(&order)?;
     find_show(&shop.pool, order.show).await?;
 
     // If the client hangs up, the call is dropped, which releases the lock.
     let lock = shop.locks.lock(format!("shows/{}", order.show)).ttl(TTL).wait(WAIT);
     let show = Row::of("shows").key("id", order.show);
-    let ticket = lock.run_fenced(&shop.pool, [show], async |db| take_seat(db, &order).await).await?;
-    Ok(Json(ticket))
+    // `transaction_once` is inside, so that the key commits together with the sale.
+    let sale = async |db: &mut PgConnection| once.run(db, async |db| take_seat(db, &order).await).await;
+    Ok(Json(lock.run_fenced(&shop.pool, [show], sale).await?))
 }
 
 async fn find_show(pool: &PgPool, show: i64) -> Result<(), Failure> {

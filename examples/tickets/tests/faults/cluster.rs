@@ -3,7 +3,10 @@
 use std::{
     io::{BufRead, BufReader},
     process::{Command, Stdio},
-    sync::mpsc,
+    sync::{
+        atomic::{AtomicU64, Ordering::Relaxed},
+        mpsc,
+    },
     thread,
     time::Duration,
 };
@@ -158,7 +161,12 @@ pub struct Instance {
 
 impl Instance {
     pub fn sell(&self, show: usize, buyer: &str) -> Request {
-        Request::send(self.post("sales", json!({ "show": show, "buyer": buyer })))
+        static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+        self.order(&NEXT_KEY.fetch_add(1, Relaxed).to_string(), show, buyer)
+    }
+
+    pub fn order(&self, key: &str, show: usize, buyer: &str) -> Request {
+        Request::send(self.post("sales", json!({ "show": show, "buyer": buyer })).header("idempotency-key", key))
     }
 
     pub fn transfer(&self, from: usize, to: usize, amount: usize) -> Request {

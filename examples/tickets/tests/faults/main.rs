@@ -27,6 +27,39 @@ async fn a_hundred_clients_that_hang_up_and_retry_cause_a_hundred_charges() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_retry_gets_the_seat_of_a_sale_whose_client_has_hung_up_during_the_commit() {
+    let (cluster, [first, second]) = start().await;
+    cluster.close_gate("AFTER INSERT ON sales INITIALLY DEFERRED");
+    let sale = first.order("41c7", 1, "ada");
+    cluster.wait_at_gate();
+    assert_eq!(second.order("41c7", 2, "ada").status().await, 409);
+    drop(sale);
+    cluster.open_gate();
+
+    assert_eq!(second.order("41c7", 1, "ada").response().await, (200, r#"{"seat":100}"#.to_owned()));
+    assert_eq!(second.order("41c7", 2, "ada").status().await, 422);
+    assert_eq!(second.order("41c7", 1, "bob").response().await, (200, r#"{"seat":99}"#.to_owned()));
+    assert_sold(&cluster, 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_orders_at_once_than_the_pool_has_connections_each_get_one_seat() {
+    let (cluster, instances) = start().await;
+
+    let order = |number: usize| instances[number % 2].order("41c7", 1, &(number / 2).to_string());
+    let orders: Vec<_> = (0..60).map(order).collect();
+    for (number, first) in orders.into_iter().enumerate() {
+        // A slow machine can use up the wait for the lock.
+        let status = first.status().await;
+        assert!(matches!(status, 200 | 503), "{number}: {status}");
+    }
+    for number in 0..60 {
+        assert_eq!(order(number).status().await, 200);
+    }
+    assert_sold(&cluster, 30);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn totals_are_exact_after_hang_ups_and_restarts_of_the_store() {
     let (cluster, instances) = start().await;
 
@@ -167,6 +200,8 @@ async fn a_wrong_request_changes_nothing() {
     let shop = cluster.start_instance();
 
     assert_eq!(shop.sell(7, "ada").status().await, 404);
+    assert_eq!(shop.order("", 1, "ada").status().await, 400);
+    assert_eq!(shop.order(&"x".repeat(600), 1, "ada").status().await, 400);
     assert_eq!(shop.transfer(1, 7, 10).status().await, 404);
     assert_eq!(shop.transfer(1, 2, 101).status().await, 409);
     assert_eq!(cluster.without_charge(shop.pay("")).await.0, 400);

@@ -23,6 +23,7 @@ from fencepost._locking import keepers
 from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
+from fencepost._locking.own_tasks import delegate
 from fencepost._locking.reentry import Entry
 from fencepost._locking.stopping import Stopper
 from fencepost._once import shielded_work
@@ -114,7 +115,7 @@ class Lease(BaseLease):
         if inspect.iscoroutine(work) and self._loss() is not None:
             work.close()  # an eager task would start the work before the check below
             self.check()
-        working = current_caller().delegate(work)
+        working = delegate(current_caller(), work)
         lost = asyncio.ensure_future(self.lost.wait(self._time_for_work()))
         try:
             self.check()  # the work has not begun yet

@@ -17,6 +17,7 @@ from shops import Base, Order
 from sqlalchemy.orm import Session
 
 import fencepost
+from fencepost._runtime import private_names, tasks
 from fencepost.testing import MemoryStore
 
 pytestmark = pytest.mark.quick
@@ -199,17 +200,17 @@ def test_a_task_that_runs_beside_the_committer_waits_for_the_commit(locks: fence
         with Session(engine) as session:
             async with locks.aio.lock("a"):
                 session.get_one(Order, 42).total += 1
-                if len(tasks) == 2:
-                    tasks.append(asyncio.ensure_future(add()))
+                if len(started) == 2:
+                    started.append(asyncio.ensure_future(add()))
             await asyncio.sleep(0.25)
             session.commit()
 
     async def main() -> None:
-        tasks.extend(asyncio.ensure_future(add()) for _ in range(2))
-        await asyncio.gather(*tasks)
-        await tasks[2]
+        started.extend(asyncio.ensure_future(add()) for _ in range(2))
+        await asyncio.gather(*started)
+        await started[2]
 
-    tasks: list[asyncio.Future[None]] = []
+    started: list[asyncio.Future[None]] = []
     asyncio.run(main())
     assert total(engine) == 3
 
@@ -223,3 +224,22 @@ def test_a_wait_for_a_lock_whose_task_has_ended_has_a_limit(locks: fencepost.Loc
     asyncio.run(add())
     with pytest.raises(fencepost.Busy, match="a commit that may be waiting for this call"):
         asyncio.run(add())
+
+
+@pytest.mark.parametrize("is_changed", [False, True])
+def test_a_change_inside_asyncio_is_noticed(
+    locks: fencepost.Locks, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_changed: bool
+) -> None:
+    class Changed(asyncio.Task[None]):
+        _callbacks = property()
+
+    async def main() -> None:
+        await (Changed if is_changed else asyncio.Task)(locks.exclusive("a")(asyncio.sleep)(0))
+        with monkeypatch.context() as patch:
+            if is_changed:
+                patch.setattr(asyncio, "gather", lambda future: future)
+            assert not list(tasks.left_by_gather())
+
+    private_names.log_once.cache_clear()
+    asyncio.run(main())
+    assert ("lacks `Changed._callbacks`" in caplog.text, "hides what `gather`" in caplog.text) == (is_changed,) * 2

@@ -7,10 +7,11 @@ A lock is refused before its work if the answer to the first is yes. The other t
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextvars import ContextVar
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 from weakref import ref
 
 from fencepost import _native
@@ -19,6 +20,8 @@ from fencepost._runtime.callers import has_ended
 from fencepost.errors import Invalid
 
 UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
+
+Result = TypeVar("Result")
 
 Wait = Callable[[_native.Call], Any]
 """Waits for a call to the store, in the way that suits the code that ends a transaction."""
@@ -113,6 +116,26 @@ class Framework:
         """Return the request that one of these workers serves."""
         return None
 
+    # Work outside a request has nobody to look after its connections, so the framework does.
+
+    def before_blocking_job(self) -> None:
+        """Prepare this thread's connections for a run."""
+
+    def around_job(self) -> contextlib.AbstractContextManager[None]:
+        """Do the same for the task that the block starts."""
+        return contextlib.nullcontext()
+
+    def in_own_task(self, work: Awaitable[Result]) -> Awaitable[Result]:
+        """Wrap work that is all that a task of ours does."""
+        return work
+
+    def needs_caller(self) -> bool:
+        """Return whether the running task must wait for work that it has started, even if it is cancelled."""
+        return False
+
+    def note_caller_has_left(self, work: asyncio.Task[Any]) -> None:
+        """Note that the running task no longer waits for the work."""
+
 
 frameworks: list[Framework] = []
 
@@ -181,6 +204,15 @@ def is_answered(request: Request | None = None) -> bool:
     """Return whether an error would come too late for the request, by default that of the running code."""
     request = request or request_of(waiting_tasks.chain())
     return request is not None and request.is_answered()
+
+
+@contextlib.contextmanager
+def around_job() -> Iterator[None]:
+    """Prepare the connections of the task that the block starts for a job."""
+    with contextlib.ExitStack() as ends:
+        for framework in frameworks:
+            ends.enter_context(framework.around_job())
+        yield
 
 
 async def prepare_checks() -> None:

@@ -19,7 +19,7 @@ from typing import Any, NamedTuple
 from weakref import WeakKeyDictionary
 
 from fencepost._checks.open_transactions import UNLESS_NO_ROWS, Framework, Transaction, Work
-from fencepost._runtime import django_connections
+from fencepost._frameworks import django_connections
 from fencepost._runtime.native_calls import run
 from fencepost._runtime.private_names import private
 from fencepost.errors import Invalid, Lost
@@ -53,6 +53,18 @@ class Django(Framework):
     def uncommitted(self, work: Work) -> list[Transaction]:
         """Return the open blocks."""
         return [_Block.of(each) for each in _in_blocks()]
+
+    before_blocking_job = staticmethod(django_connections.close_broken)
+    around_job = staticmethod(django_connections.closing_broken)
+    note_caller_has_left = staticmethod(django_connections.return_to_pool_after)
+
+    def needs_caller(self) -> bool:
+        """Return whether the caller runs inside `async_to_sync`, as views do below a sync-only middleware.
+
+        The work's queries then run on the thread of that middleware, which refuses them once the caller has returned.
+        See https://github.com/django/asgiref/issues/526.
+        """
+        return django_connections.executor_of_sync_caller() is not None
 
 
 class _Block(Transaction):

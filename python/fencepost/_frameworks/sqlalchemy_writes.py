@@ -15,8 +15,7 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost._checks import open_transactions
 from fencepost._checks.open_transactions import Framework, Transaction, Work
-from fencepost._frameworks import sqlalchemy_ends
-from fencepost._runtime import scoped_sessions
+from fencepost._frameworks import sqlalchemy_ends, sqlalchemy_scopes
 from fencepost._runtime.callers import is_current, running
 from fencepost._runtime.import_hooks import after_import
 from fencepost._runtime.waiting_tasks import worker
@@ -37,6 +36,8 @@ _inspect: Callable[[object], Any]
 
 class SQLAlchemy(Framework):
     """Has a `_Writes` for each work that has used it."""
+
+    in_own_task = staticmethod(sqlalchemy_scopes.closing)
 
     def watch(self) -> None:
         """Record from now on what sessions and connections do."""
@@ -59,7 +60,7 @@ class SQLAlchemy(Framework):
         if self not in work.records:
             return None
         if not (
-            _writes(work).are_dropped or (is_task_ending and scoped_sessions.has_own() and any(_uncommitted(work)))
+            _writes(work).are_dropped or (is_task_ending and sqlalchemy_scopes.has_own() and any(_uncommitted(work)))
         ):
             return None
         return (
@@ -177,7 +178,7 @@ def _watch_sessions(orm: Any) -> None:
     from sqlalchemy.event import listen
 
     if hasattr(orm.Session, "get_transaction"):
-        scoped_sessions.watch(_note_closing)
+        sqlalchemy_scopes.watch(_note_closing)
         sqlalchemy_ends.listen_to_sessions(listen, orm.Session)
         listen(orm.Session, "after_begin", _note_owner)
         # A session sends its changes only when it flushes them.

@@ -10,14 +10,14 @@ from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from fencepost import _native
-from fencepost._checks.open_transactions import prepare_checks
+from fencepost._checks.open_transactions import around_job, prepare_checks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._locking.decorators import NameFrom, Naming, awaited, finished, working_under
 from fencepost._locking.leases import BaseLock, logger, logging_errors
 from fencepost._locking.lock_requests import BaseLocks, Request
+from fencepost._locking.own_tasks import delegate
 from fencepost._locking.stopping import Stopper
-from fencepost._runtime import django_connections
 from fencepost._runtime.callers import current_caller
 from fencepost._runtime.native_calls import run_async as run
 from fencepost._runtime.options import Span, options
@@ -148,7 +148,7 @@ class Jobs(BaseLocks[Request]):
                     async with await self._lease_for(job, name, native, attempt) as lease:
                         ending = Ending(succeed_after_stop=succeed_after_stop)
                         try:
-                            with job.running(name, attempt), django_connections.closing_broken():
+                            with job.running(name, attempt), around_job():
                                 await lease.run(_call_to_end(work, lease, ending))
                         except asyncio.CancelledError:
                             ending.is_stopping = True
@@ -201,7 +201,7 @@ class Jobs(BaseLocks[Request]):
                 native = await _acquire(request._begin, failures)
                 with failures.reporting(is_term=True):
                     async with self._lease(native, request, current_caller()) as lease:
-                        with django_connections.closing_broken():
+                        with around_job():
                             await lease.run(_call(work, lease))
                     return
                 await asyncio.sleep(PAUSE)
@@ -229,7 +229,7 @@ async def _acquire(begin: Callable[[], _native.Call], failures: Failures) -> Any
 
 async def _await_run(name: str, attempt: _native.TickRun, work: Awaitable[None]) -> None:
     """Await a run in a task of its own, which a cancellation reaches only if no work is lost by that."""
-    running = current_caller().delegate(work)
+    running = delegate(current_caller(), work)
     try:
         await asyncio.wait([running])
     except asyncio.CancelledError:

@@ -9,12 +9,12 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from fencepost import _native
+from fencepost._checks.open_transactions import frameworks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._locking.decorators import NameFrom, OncePer, finished, working_under
 from fencepost._locking.leases import BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseLocks, Request
-from fencepost._runtime import django_connections
 from fencepost._runtime.callers import current_caller
 from fencepost._runtime.native_calls import run, run_until
 from fencepost._runtime.options import Span, options
@@ -225,7 +225,8 @@ def _check(work: Callable[[Lease], object], method: str) -> None:
 
 
 def _call(work: Callable[[Lease], object], lease: Lease) -> None:
-    django_connections.close_broken()
+    for framework in frameworks:
+        framework.before_blocking_job()
     lease.check()  # the test of a connection can take long
     finished(work, work(lease))
 

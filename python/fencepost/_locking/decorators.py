@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Union, cast, overload
 from fencepost import _native
 from fencepost._checks.subjects import Subject, has_subject
 from fencepost._locking.leases import BaseLease
-from fencepost._once.results import is_observable
 from fencepost._runtime.options import Span
 from fencepost.errors import Invalid
 
@@ -287,6 +286,13 @@ async def awaited(work: Awaitable[Result]) -> Result:
     if is_observable(result):
         raise Invalid("the work returns an Observable, which would run without the lock; await it there")
     return cast("Result", result)
+
+
+def is_observable(result: object) -> bool:
+    """Return whether the result is one of ReactiveX, whose work begins only when somebody subscribes."""
+    # A program's own class for the observer pattern can have the same name and `subscribe`, but has no `pipe`.
+    bases = (kind for kind in type(result).__mro__ if kind.__name__ == "Observable")
+    return any(hasattr(kind, "subscribe") and hasattr(kind, "pipe") for kind in bases)
 
 
 def name_of(function: Callable[..., object]) -> str:

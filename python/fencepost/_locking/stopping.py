@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, cast
 from weakref import ref
 
 from fencepost._checks.deadlocks import is_generator
-from fencepost._runtime.tasks import awaited_by, cancellations
+from fencepost._runtime.tasks import awaits_worker_thread, cancellations
 from fencepost.errors import Lost
 
 if TYPE_CHECKING:
@@ -88,18 +88,9 @@ class Stopper:
 
     async def _cancel_at_loss(self) -> None:
         await self._lease.lost.wait(self._lease._time_for_work())
-        while self._waits_for_threads and _awaits_worker_thread(self._task()):  # noqa: ASYNC110
+        # A cancellation would not stop an endpoint's thread, but would close its session between two of its writes.
+        while self._waits_for_threads and awaits_worker_thread(self._task()):  # noqa: ASYNC110
             await asyncio.sleep(_THREAD_POLL_INTERVAL)
         task = self._task()
         if task and self._lease._is_in_use and not self._lease._is_too_late_to_stop(task):  # it may be released
             self._has_cancelled = task.cancel()
-
-
-def _awaits_worker_thread(task: asyncio.Task[object] | None) -> bool:
-    """Return whether the task waits for a thread of AnyIO, as it does for a blocking endpoint of FastAPI.
-
-    A cancellation would not stop that thread. It would only end the request's other dependencies, and so close the
-    endpoint's database session between two of its writes.
-    """
-    names = (each.cr_code.co_name for each in (awaited_by(task) if task else ()) if hasattr(each, "cr_code"))
-    return "run_sync_in_worker_thread" in names

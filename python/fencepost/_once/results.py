@@ -15,6 +15,7 @@ import json
 from collections.abc import Callable, Iterator
 from typing import Any
 
+from fencepost._locking.decorators import is_observable
 from fencepost._locking.leases import logger
 from fencepost._once.json_values import Codec, encode, encode_exactly
 from fencepost._once.typed_strings import decode_typed, encode_typed
@@ -54,13 +55,6 @@ async def finish_async(work: Callable[[], object]) -> object:
     if isinstance(result, concurrent.futures.Future):
         _refuse_future(result, "await it in the work, with `asyncio.wrap_future`")
     return _listed(result)
-
-
-def is_observable(result: object) -> bool:
-    """Return whether the result is one of ReactiveX, whose work begins only when somebody subscribes."""
-    # A program's own class for the observer pattern can have the same name and `subscribe`, but has no `pipe`.
-    bases = (kind for kind in type(result).__mro__ if kind.__name__ == "Observable")
-    return any(hasattr(kind, "subscribe") and hasattr(kind, "pipe") for kind in bases)
 
 
 class Results:

@@ -19,9 +19,10 @@ from typing import Any, TypeVar, cast
 from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost import _native
+from fencepost._checks.open_transactions import frameworks
 from fencepost._locking.leases import logger
+from fencepost._locking.own_tasks import delegate
 from fencepost._masking import masked
-from fencepost._runtime import django_connections
 from fencepost._runtime.callers import Caller, current_caller
 from fencepost._runtime.native_calls import run_async
 from fencepost._runtime.tasks import until_ended
@@ -50,7 +51,7 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     """Await the work in a task of its own, which goes on if the caller is cancelled."""
     outside = _is_inside.set(True)
     exits = _Exits()
-    task = cast("asyncio.Task[Any]", (Caller() if outlives_caller else current_caller()).delegate(exits.catch(work)))
+    task = cast("asyncio.Task[Any]", delegate(Caller() if outlives_caller else current_caller(), exits.catch(work)))
     task.add_done_callback(lambda _: work.close())  # the task may be cancelled before it begins
     task.set_name(masked(f"once/{key}"))
     _is_inside.reset(outside)
@@ -63,10 +64,12 @@ async def run(client: _native.Client, key: str, work: Coroutine[Any, Any, Result
     task.add_done_callback(lambda _: timer.cancel())
 
     try:
-        await (asyncio.wait([task]) if outlives_caller and not _needs_its_caller() else until_ended(task))
+        may_leave = outlives_caller and not any(each.needs_caller() for each in frameworks)
+        await (asyncio.wait([task]) if may_leave else until_ended(task))
     except asyncio.CancelledError:
         task.add_done_callback(functools.partial(_log_failure, key))
-        django_connections.return_to_pool_after(task)
+        for framework in frameworks:
+            framework.note_caller_has_left(task)
         raise
     finally:
         exits.raise_in_caller()
@@ -109,15 +112,6 @@ def _cancel_unless_loop_ends(reference: ref[asyncio.Task[Any]], msg: object = No
     timer = loop.call_later(_TIME_AT_END_OF_LOOP, cancel)
     task.add_done_callback(lambda _: timer.cancel())
     return True
-
-
-def _needs_its_caller() -> bool:
-    """Return whether the caller runs inside `async_to_sync`, as Django's views do below a sync-only middleware.
-
-    The work's ORM calls then run on the thread of that middleware, which refuses them once the caller has returned.
-    See https://github.com/django/asgiref/issues/526.
-    """
-    return django_connections.executor_of_sync_caller() is not None
 
 
 async def close(client: _native.Client, stop_timeout: float) -> None:

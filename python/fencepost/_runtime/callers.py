@@ -7,15 +7,12 @@ import concurrent.futures
 import sys
 import threading
 from collections import Counter
-from collections.abc import Awaitable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from types import FrameType
-from typing import Any, Literal, NamedTuple, TypeVar
+from typing import Any, Literal, NamedTuple
 from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
-from fencepost._runtime import scoped_sessions
-
-Result = TypeVar("Result")
 
 # The modules whose frames run a job on a pooled thread.
 _POOLS = {"anyio._backends._asyncio", "asgiref.current_thread_executor", "concurrent.futures.thread"}
@@ -58,17 +55,9 @@ class Caller:
             self._owners = WeakKeyDictionary()
         return self._owners.setdefault(client, _native.Reentrant())
 
-    def delegate(self, work: Awaitable[Result]) -> asyncio.Future[Result]:
-        """Start the work in a task that counts as this caller. The caller must do nothing else until it ends."""
-        if not asyncio.iscoroutine(work):
-            return asyncio.ensure_future(work)
-        task = asyncio.ensure_future(self._adopt(work))
-        task.add_done_callback(lambda _: work.close())  # the task may be cancelled before it begins
-        return task
-
-    async def _adopt(self, work: Awaitable[Result]) -> Result:
+    def adopt_running_task(self) -> None:
+        """Let the running task count as this caller."""
         _callers[running()] = self
-        return await scoped_sessions.closing(work)
 
 
 _callers: WeakKeyDictionary[object, Caller] = WeakKeyDictionary()

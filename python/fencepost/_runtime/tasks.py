@@ -11,6 +11,8 @@ from collections.abc import Coroutine, Iterator
 from contextvars import Context
 from typing import Any, TypeVar
 
+from fencepost._runtime.private_names import log_once, private
+
 Result = TypeVar("Result")
 
 
@@ -29,13 +31,31 @@ def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
         awaited = getattr(awaited, "cr_await", None)
 
 
+def awaits_worker_thread(task: asyncio.Task[object] | None) -> bool:
+    """Return whether the task waits for a thread of AnyIO."""
+    if backend := getattr(sys.modules.get("anyio.abc"), "AsyncBackend", None):
+        private(backend, "run_sync_in_worker_thread", "a loss can cancel a request whose endpoint goes on in a thread")
+    names = (each.cr_code.co_name for each in (awaited_by(task) if task else ()) if hasattr(each, "cr_code"))
+    return "run_sync_in_worker_thread" in names
+
+
 def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
     """Yield each task that goes on although its `gather` has raised, with the context in which that was called."""
+    probe = asyncio.get_running_loop().create_future()
+    gathered = asyncio.gather(probe)
+    probe_results = [outer for outer, _ in _gathers(probe)]
+    probe.set_result(None)
+    if probe_results != [gathered]:
+        log_once("this version of asyncio hides what `gather` has started, so await all steps of failed work yourself")
     for task in asyncio.all_tasks():
-        for callback, context in getattr(task, "_callbacks", None) or ():
-            is_of_gather = getattr(callback, "__qualname__", "").startswith(("gather.", "_gather."))  # Python 3.9
-            if is_of_gather and (outer := inspect.getclosurevars(callback).nonlocals.get("outer")) and outer.done():
-                yield task, context
+        yield from ((task, context) for outer, context in _gathers(task) if outer.done())
+
+
+def _gathers(future: asyncio.Future[Any]) -> Iterator[tuple[asyncio.Future[Any], Context]]:
+    for callback, context in getattr(future, "_callbacks", None) or ():
+        is_of_gather = getattr(callback, "__qualname__", "").startswith(("gather.", "_gather."))  # Python 3.9
+        if is_of_gather and (outer := inspect.getclosurevars(callback).nonlocals.get("outer")):
+            yield outer, context
 
 
 async def until_ended(*tasks: asyncio.Future[Any]) -> None:

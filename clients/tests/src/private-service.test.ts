@@ -3,7 +3,16 @@
 import assert from "node:assert/strict";
 import type { ChildProcess } from "node:child_process";
 import { once } from "node:events";
-import { existsSync, mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync, statSync } from "node:fs";
+import {
+  existsSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname } from "node:path";
 import { describe, it, type TestContext } from "node:test";
@@ -176,6 +185,24 @@ describe("a private service", { concurrency: 5, timeout: 180_000 }, () => {
         await assert.rejects(call, { name: "InvalidRequestError", message: /a function/ });
       }
     }
+  });
+
+  it("node: private: the time that a restart takes counts towards the wait timeout", async (test) => {
+    const servers = new Servers(test);
+    const url = `${(await servers.redis()).url}?fence=clock`;
+    const observer = await servers.service(url);
+    await using _ = await new Fencepost(observer.url, { token: observer.token }).lock("a");
+    const [program, pidFile] = [`${servers.folder}/slow`, `${servers.folder}/pid`];
+    const script = `[ ! -e ${pidFile} ] || sleep 5\necho $$ >${pidFile}\nexec ${process.env.FENCEPOST} "$@"`;
+    writeFileSync(program, `#!/bin/sh\n${script}\n`, { mode: 0o755 });
+    await using locks = await Fencepost.open(url, { program });
+
+    const began = Date.now();
+    const waiting = assert.rejects(locks.lock("a", { waitMs: 8000 }), { code: "busy" });
+    await eventually(async () => (await who(observer, "a")).waiters.length === 1);
+    process.kill(Number(readFileSync(pidFile, "utf8")), "SIGKILL");
+    await waiting;
+    assert(Date.now() - began < 12_000, `the wait took ${Date.now() - began} ms`);
   });
 });
 

@@ -114,7 +114,8 @@ class Wait<T> implements Activity {
     const waitMs = Math.min(this.#leftMs, MAX_WAIT_MS);
     const timeoutMs = waitMs + (extras.extraTimeMs ?? 0) + TIMEOUT_MS;
     fields.wait = toSpan(waitMs);
-    return endpoint.post(operation, fields, { timeoutMs, stop: this.#stop, needsProtocol: true });
+    const fieldsAfterStart = () => ({ ...fields, wait: toSpan(Math.min(waitMs, this.#nextWaitMs())) });
+    return endpoint.post(operation, fields, { timeoutMs, stop: this.#stop, needsProtocol: true, fieldsAfterStart });
   }
 
   /** Follows `decideRetry`, and returns whether to ask again. */
@@ -133,7 +134,7 @@ class Wait<T> implements Activity {
     if (retry === "pause") this.#pausedMs += await backOff(this.#pauses++, this.#remainingMs(), this.#stop.signal);
 
     this.#askedAt = this.#now();
-    this.#leftMs = Math.max(this.#remainingMs(), Math.min(waitMs, MIN_WAIT_MS));
+    this.#leftMs = this.#nextWaitMs();
     return true;
   }
 
@@ -158,6 +159,10 @@ class Wait<T> implements Activity {
       hasConnected: transport.hasConnected,
       hasFoundService: transport.hasReplied || this.#wasQueued,
     });
+  }
+
+  #nextWaitMs(): number {
+    return Math.max(this.#remainingMs(), Math.min(this.#acquisition.waitMs, MIN_WAIT_MS));
   }
 
   #remainingMs(): number {

@@ -45,10 +45,10 @@ export class Endpoint implements Sender {
   }
 
   post(operation: string, fields: object, options: Partial<Request> = {}): Promise<Reply> {
-    const { timeoutMs, stop, needsProtocol, isInBackground } = options;
+    const { timeoutMs, stop, needsProtocol, isInBackground, fieldsAfterStart } = options;
     const isBatch = this.collection === "leases";
     const path = this.#path(`/${operation}`);
-    const request = { path, fields, isBatch, timeoutMs, stop, needsProtocol, isInBackground };
+    const request = { path, fields, isBatch, timeoutMs, stop, needsProtocol, isInBackground, fieldsAfterStart };
     return this.transport.send(this.service, request, this);
   }
 

@@ -44,6 +44,8 @@ export interface Request {
   needsProtocol?: boolean | undefined;
   /** Whether the process may exit while the request is open. */
   isInBackground?: boolean | undefined;
+  /** Returns the body anew, if the request has had to wait for the start of a private service. */
+  fieldsAfterStart?: (() => object) | undefined;
 }
 
 /** The caller that has chosen a request's service. It learns the outcome, so that it can fail over to another one. */
@@ -84,13 +86,15 @@ export class Transport {
     let { timeoutMs = TIMEOUT_MS } = request;
     const index = sender?.index ?? 0; // the sender can move on before this request ends
     try {
-      const body = fields && encode(fields, isBatch ? MAX_BATCH_BYTES : MAX_BODY_BYTES);
+      const maxBytes = isBatch ? MAX_BATCH_BYTES : MAX_BODY_BYTES;
+      let body = fields && encode(fields, maxBytes);
       let channel = service.locate();
       if (!("send" in channel)) {
         const began = new Stopwatch();
         channel = await awaitStart(service, channel, timeoutMs);
         // The service counts the wait for a lease only from now on.
         if (!stop) timeoutMs = Math.max(timeoutMs - Math.floor(began.elapsedMs), 1);
+        if (request.fieldsAfterStart) body = encode(request.fieldsAfterStart(), maxBytes);
       }
       if (stop?.isStopped) throw stop.reason;
 

@@ -29,7 +29,7 @@ export type { DatabaseAdapter, SendStatement } from "./postgres/adapters/adapter
 export type { DrizzleTransaction } from "./postgres/adapters/drizzle.js";
 export type { KyselyTransaction } from "./postgres/adapters/kysely.js";
 export type { Database, OpenTransaction, TransactionOf } from "./postgres/adapters/libraries.js";
-export type { PgConnection } from "./postgres/adapters/pg.js";
+export type { PgConnection } from "./postgres/adapters/pg-client.js";
 export type { FencedOptions, FencedWork } from "./postgres/fenced/call.js";
 export type { FencedRow, LeasedRow } from "./postgres/fenced/rows.js";
 export { createOnceTable, type OnceTableOptions } from "./postgres/once/table.js";

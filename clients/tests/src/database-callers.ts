@@ -1,6 +1,7 @@
 // Makes the calls of tests/database-cases through each library that the clients support, and names their outcomes.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
@@ -35,6 +36,12 @@ export interface FencedCase {
   rows: { lock: string; table: string; key: Record<string, string | number>; missing_ok?: boolean }[];
   before?: string;
   given?: "busy_lock" | "open_transaction";
+  passes_lease?: boolean;
+  wait_ms?: number;
+  setup?: string;
+  blocker?: string;
+  unblock?: "after_warning";
+  min_ms?: number;
   during_commit?: "end_lease" | "cut_connection" | "end_session";
   work: Step[];
   outcome: string[];
@@ -59,6 +66,10 @@ export interface Stage {
   /** Takes a step that is not the work's own. */
   take(step: Step): Promise<void>;
   onLoss(): void;
+  /** Runs the case's `blocker`. `fence` is that of a passed lease. */
+  block?(fence: string): Promise<unknown>;
+  /** Called at each warning that the call is waiting. */
+  onWaiting?(): void;
 }
 
 /** How a call has ended. The code is that of our error, or else `committed`, `taken`, `returned`, `thrown` or `database`. */
@@ -70,10 +81,13 @@ export interface Ending {
   held?: string[];
   result?: unknown;
   httpStatus?: number | undefined;
+  tookMs?: number;
+  /** What the query `left_in_session` returns after a call of `fenced`. */
+  leftInSession?: unknown;
 }
 
 export interface Caller {
-  fenced(given: FencedCase, stage: Stage): Promise<Ending>;
+  fenced(given: FencedCase, stage: Stage, leftInSession: string): Promise<Ending>;
   /** Afterwards it runs the query `held` on the same connection. */
   lock(given: LockCase, held: string): Promise<Ending>;
   createOnceTable(): Promise<unknown>;
@@ -86,6 +100,9 @@ export interface Caller {
 }
 
 const OWN_ERROR = new Error("the work has failed");
+/** Several libraries run their cases at once, and a warning has the context of the call that has emitted it. */
+const STAGE = new AsyncLocalStorage<Stage>();
+process.on("warning", ({ message }) => message.includes("is waiting") && STAGE.getStore()?.onWaiting?.());
 
 export async function nodeCaller(test: TestContext, name: LibraryName, service: Target, url: string): Promise<Caller> {
   const locks = new Fencepost(service.url, { token: service.token });
@@ -93,7 +110,7 @@ export async function nodeCaller(test: TestContext, name: LibraryName, service: 
   const { db, send, transaction, lockable, isConnected, close } = await connect(test, name, url, { max: 1 });
 
   return {
-    async fenced({ rows, given, work }, stage) {
+    async fenced({ locks: names, rows, given, work, passes_lease, wait_ms = 0, ...more }, stage, leftInSession) {
       await eventually(isConnected); // the last case may have broken the connection
       const named = rows.map(({ missing_ok, ...row }) => ({ ...row, missingOk: missing_ok }));
       const run = async (tx: unknown, held: Several) => {
@@ -106,12 +123,26 @@ export async function nodeCaller(test: TestContext, name: LibraryName, service: 
         }
         return { code: "committed" };
       };
-      const call = (on: unknown) => locks.fenced(on as pg.Pool, named, { waitMs: 0, ttlMs: stage.ttlMs }, run);
+      const { ttlMs } = stage;
+      const take = () => (names.length === 1 ? locks.lock(names[0], { ttlMs }) : locks.several(names, { ttlMs }));
+      const lease = passes_lease ? await take() : undefined;
+      const setup = more.setup === undefined ? undefined : (tx: unknown) => send(tx, `${more.setup}`);
+      const options = { waitMs: wait_ms, setup, ...(lease ? { lease } : { ttlMs }) };
+      const call = (on: unknown) => locks.fenced(on as pg.Pool, named, options, run);
       const callInside = async (tx: unknown) => {
         await send(tx, "INSERT INTO ledger VALUES (2)");
         return call(tx);
       };
-      return (given === "open_transaction" ? transaction(callInside) : call(db)).catch(endingOf);
+
+      if (more.blocker)
+        await stage.block?.(String(typeof lease?.fence === "function" ? lease.fence(names[0]) : lease?.fence));
+      const began = performance.now();
+      const calling = () => (given === "open_transaction" ? transaction(callInside) : call(db));
+      const ending = await STAGE.run(stage, calling).catch(endingOf);
+      const tookMs = performance.now() - began;
+      await lease?.release().catch(() => {});
+      await eventually(isConnected);
+      return { ...ending, tookMs, leftInSession: Object.values((await send(db, leftInSession))[0] ?? {})[0] };
     },
 
     async lock({ begin, names, wait_ms, namespace }, held) {
@@ -224,6 +255,8 @@ export function javaCaller(test: TestContext, [program = "", ...args]: string[],
       const event = JSON.parse(value ?? (await ended.then(() => assert.fail(log))));
       if (event.code) return event;
       if (event.isLost) stage?.onLoss();
+      else if (event.isWaiting) stage?.onWaiting?.();
+      else if ("block" in event) void stage?.block?.(event.block).then(() => child.stdin.write("\n"));
       else if (event.stall) void stall(() => stage?.take(event));
       else void stage?.take(event).then(() => child.stdin.write("\n"));
     }

@@ -23,7 +23,7 @@ import { ask, eventually, type Server, Servers, who } from "./servers.js";
 
 type Lists = Record<"schema" | "strict" | "fill" | "reset", string[]>;
 type Statements = Record<
-  "state" | "close_gate" | "at_gate" | "open_gate" | "held" | "end_sessions" | "rows_read",
+  "state" | "close_gate" | "at_gate" | "open_gate" | "held" | "end_sessions" | "rows_read" | "left_in_session",
   string
 >;
 const CASES: Lists & Statements & { max_rows_read: number; fenced: FencedCase[]; transaction_locks: LockCase[] } =
@@ -103,7 +103,6 @@ async function runLockCases(test: TestContext, world: World): Promise<void> {
   // An adapter is not bound to a connection, so nobody can pass it inside a transaction.
   const applies = ({ given }: FencedCase) => given !== "open_transaction" || !test.name.endsWith("adapter");
   for (const given of CASES.fenced.filter(applies)) await runFenced(given, world);
-  await waitBehindPausedHolder(world);
   for (const given of CASES.transaction_locks) {
     if (given.other_holds) await other.query("SELECT pg_advisory_lock($1)", [given.other_holds]);
     const ending = await caller.lock(given, CASES.held);
@@ -128,6 +127,7 @@ async function runFenced(given: FencedCase, { caller, service, other, cut }: Wor
   const rivalsLease = given.given === "busy_lock" ? await rival.lock(given.locks[0]) : undefined;
 
   let isLost = false;
+  let unblocked: Promise<unknown> | undefined;
   const endLease = async (lock: string) => {
     await ask(service, "/break", lock, {});
     await eventually(() => isLost);
@@ -150,27 +150,26 @@ async function runFenced(given: FencedCase, { caller, service, other, cut }: Wor
     onLoss() {
       isLost = true;
     },
+    block: (fence: string) => other.query(`BEGIN; ${given.blocker?.replace("{fence}", fence)}`),
+    onWaiting() {
+      if (given.unblock) unblocked = other.query("ROLLBACK");
+    },
   };
   if (given.during_commit) await other.query(CASES.close_gate);
-  const [ending] = await Promise.all([caller.fenced(given, stage), given.during_commit && actAtGate()]);
+  const [ending] = await Promise.all([
+    caller.fenced(given, stage, CASES.left_in_session),
+    given.during_commit && actAtGate(),
+  ]);
   await rivalsLease?.release();
+  if (given.blocker) await (unblocked ?? other.query("ROLLBACK"));
 
   const report = `${given.name}: ${JSON.stringify(ending)}`;
   assert(given.outcome.includes(outcomeOf(ending)), report);
+  assert(Number(ending.tookMs) >= (given.min_ms ?? 0), report);
+  assert.equal(ending.leftInSession, "", report);
   if (["stale", "lost"].includes(ending.code)) assert.match(`${ending.type}`, /^Stale/, report);
   assert.deepEqual(Object.values((await other.query(CASES.state)).rows[0]), [given.state], report);
   for (const lock of given.locks) assert.deepEqual((await who(service, lock)).holders, [], report);
-}
-
-/** The wait timeout also limits the wait for a row that a paused holder has written. */
-async function waitBehindPausedHolder(world: World): Promise<void> {
-  const before = "BEGIN; SELECT FROM accounts WHERE id = 1 FOR UPDATE";
-  const [write] = CASES.fenced as [FencedCase];
-  await runFenced(
-    { ...write, name: "a row is locked", before, outcome: ["busy"], state: "1=100 2=100 ledger=0" },
-    world,
-  );
-  await world.other.query("ROLLBACK");
 }
 
 /** The wait outlasts a request of 2 s. */

@@ -8,6 +8,7 @@ import { PrismaPg } from "@prisma/adapter-pg";
 import { eq } from "drizzle-orm";
 import type { Cache } from "drizzle-orm/cache/core";
 import { drizzle } from "drizzle-orm/node-postgres";
+import { date, pgTable, timestamp } from "drizzle-orm/pg-core";
 import { drizzle as drizzleOnPglite } from "drizzle-orm/pglite";
 import { drizzle as drizzleOnPostgresJs } from "drizzle-orm/postgres-js";
 import { fenceTable, transactionLock } from "fencepost";
@@ -100,6 +101,20 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       locks.fenced(source, ORDER, (tx) => tx.createQueryBuilder().update(Order).set({ total: 0 })),
       /add \.execute/,
     );
+    await source.destroy();
+  });
+
+  it("node: a subscriber of TypeORM can set a tenant for fenced at any default isolation level", async (test) => {
+    const { locks, url, total } = await openShop(test);
+    const extra = { options: "-c default_transaction_isolation=serializable" };
+    const source = await new DataSource({ type: "postgres", url, extra }).initialize();
+    source.subscribers.push({
+      afterTransactionStart: ({ manager }) => manager.query("SELECT set_config('app.tenant', 'north', true)"),
+    });
+    const level = await locks.fenced(source, ORDER, (tx) =>
+      tx.query(ADD_ONE).then(() => tx.query("SHOW transaction_isolation")),
+    );
+    assert.deepEqual([level, await total()], [[{ transaction_isolation: "serializable" }], 1]);
     await source.destroy();
   });
 
@@ -317,6 +332,13 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       await fenceTable(url, `${table}_time`);
       await locks.fenced(db, { lock: table, table: `${table}_time`, key }, () => {});
     }
+    const days = pgTable("days", { day: date({ mode: "date" }).notNull(), at: timestamp().notNull() });
+    await pool.query("CREATE TABLE days (day date, at timestamp, PRIMARY KEY (day, at))");
+    await pool.query("INSERT INTO days VALUES ('2030-01-09', '2030-01-09 12:00')");
+    await fenceTable(url, "days");
+    const [day = assert.fail()] = await drizzle(pool).select().from(days);
+    await locks.fenced(drizzle(pool), { lock: "days", table: "days", key: day }, () => {});
+
     const sequelize = new Sequelize(withUserFirst(url), { logging: false, timezone: "+02:00" });
     const Slot = sequelize.define("slot", { at: { type: DataTypes.DATE, primaryKey: true } }, { timestamps: false });
     await pool.query("CREATE TABLE slots (at timestamp PRIMARY KEY)");

@@ -101,7 +101,11 @@ describe("Java and the database", { concurrency: 3, timeout: 900_000 }, () => {
 
   it("java: a table becomes strict inside a migration's transaction, with the server's warnings (SchemaChecks.inMigration)", async (test) => {
     const { stderr } = await runCheck(test, "SchemaChecks.inMigration", { libraries: JDBC });
-    assert.deepEqual(stderr.match(/^WARNING: .*/gm)?.map((line) => line.includes("touch")), [true], stderr);
+    assert.deepEqual(
+      stderr.match(/^WARNING: .*/gm)?.map((line) => line.includes("touch")),
+      [true],
+      stderr,
+    );
   });
 
   it("java: a result that cannot be stored gets a warning with its call and the line to write (TransactionOnceChecks.resultsThatCannotBeStored)", async (test) => {

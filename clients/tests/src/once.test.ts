@@ -7,15 +7,15 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { PrismaPg } from "@prisma/adapter-pg";
 import { drizzle } from "drizzle-orm/node-postgres";
 import { Effect } from "effect";
-import { Fencepost, type Lease } from "fencepost";
+import { createOnceTable, Fencepost, type Lease, transactionOnce } from "fencepost";
 import { Kysely, PostgresDialect } from "kysely";
 import { BehaviorSubject, defer, EMPTY, finalize, from, interval, of, throwError } from "rxjs";
 import { DataTypes, Sequelize } from "sequelize";
 import { DataSource, EntitySchema } from "typeorm";
 import { PrismaClient } from "../drivers/generated/prisma/client.js";
 import { orders, type Shop } from "../drivers/manual-fenced.js";
-import { withUserFirst } from "./libraries.js";
-import { ask, Servers } from "./servers.js";
+import { connect, LIBRARY_NAMES, withUserFirst } from "./libraries.js";
+import { ask, eventually, Servers } from "./servers.js";
 import { ADD_ONE, ORDER, openShop, warningsOf } from "./shop.js";
 
 const noWork = (): never => assert.fail("the work has run");
@@ -24,23 +24,61 @@ describe("once in Node", { timeout: 600_000 }, () => {
   it("node: once inside fenced is refused before its work, however the work awaits it", async (test) => {
     const { locks, pool, total } = await openShop(test);
     const call = () => locks.once("a", noWork);
-    const ways = [
-      call,
-      () => Promise.all([sleep(1), sleep(1).then(call)]),
-      () => locks.withLock("another", call),
-      () => new Promise((_, reject) => setTimeout(() => call().catch((error) => reject(error)))),
-    ];
-    for (const [index, way] of ways.entries()) {
-      const began = Date.now();
+    const ways = [call, () => Promise.all([sleep(1), sleep(1).then(call)]), () => locks.withLock("another", call)];
+    for (const way of ways) {
       const refused = locks.fenced(pool, ORDER, (tx) => tx.query(ADD_ONE).then<unknown>(way));
       await assert.rejects(refused, {
         code: "invalid",
         message: /transactionOnce\(tx, key, work\).*inTransaction: true/,
       });
-      assert(Date.now() - began < 5000 || index === ways.length - 1, "only a hidden await takes time");
     }
     assert.equal(await total(), 0);
     assert.equal(await locks.fenced(pool, ORDER, () => locks.once("a", { inTransaction: true }, () => 7)), 7);
+  });
+
+  it("node: a once whose await is hidden cannot write in the transaction around it, with any library", async (test) => {
+    const { locks, pool, url, total } = await openShop(test);
+    await createOnceTable(pool);
+    const hidden = <T>(call: () => Promise<T>) =>
+      new Promise<T>((resolve, reject) =>
+        setTimeout(() =>
+          call().then(
+            (value) => resolve(value),
+            (error) => reject(error),
+          ),
+        ),
+      );
+    const refusal = (error: Error) => /transactionOnce\(tx, key, work\)/.test(`${error.message} ${error.cause}`);
+    for (const name of LIBRARY_NAMES.filter((each) => !each.endsWith("adapter"))) {
+      const { db, send, transaction, lockable } = await connect(test, name, url, { max: 1 });
+      const work = (tx: unknown) => hidden(() => locks.once(name, () => send(tx, "INSERT INTO ledger VALUES (1)")));
+      await assert.rejects(locks.fenced(db, ORDER, work), refusal, name);
+      await assert.rejects(
+        transaction((tx) => transactionOnce(lockable(tx), name, work)),
+        refusal,
+        name,
+      );
+
+      // The key is still free, and such a call may have a transaction of its own.
+      const own = () => locks.fenced(db, ORDER, (tx) => send(tx, ADD_ONE).then(() => "ran"));
+      const second = { ...ORDER, lock: "orders/2", key: { id: 2 } };
+      assert.equal(await locks.fenced(pool, second, () => hidden(() => locks.once(name, own))), "ran");
+    }
+    assert.equal((await pool.query("SELECT FROM ledger")).rowCount, 0);
+    assert.equal(await total(), LIBRARY_NAMES.length - 1);
+  });
+
+  it("node: a once that the work of fenced has only started runs, however long that work takes", async (test) => {
+    const { locks, pool } = await openShop(test);
+    let outcome: unknown;
+    const note = (value: unknown) => {
+      outcome = value;
+    };
+    await locks.fenced(pool, ORDER, async () => {
+      void locks.once("mail", () => "sent").then(note, note);
+      await eventually(() => outcome !== undefined);
+    });
+    assert.equal(outcome, "sent");
   });
 
   it("node: once runs beside fenced, after it, and when its work has only started the call", async (test) => {

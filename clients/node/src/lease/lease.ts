@@ -123,6 +123,7 @@ export class RenewedLease implements Lease, Activity {
   #mustFinish: (() => boolean) | undefined;
   #succeedsAfterStop = false;
   #released = false;
+  #lost: AbortController | undefined;
   #lossReported = false;
   /** Only set for a key of `once`, and only after its work has asked for the signal. */
   #hasSeenAbort: (() => boolean) | undefined;
@@ -295,6 +296,12 @@ export class RenewedLease implements Lease, Activity {
     return this.#watchdog.confirm();
   }
 
+  /** Returns a signal that aborts at a later loss. Unlike `signal`, it ignores a stop. */
+  lossSignal(): AbortSignal {
+    this.#lost ??= new AbortController();
+    return this.#lost.signal;
+  }
+
   /** Whether `error` is the loss that `check` throws, and with which `signal` aborts. */
   isOwnLoss(error: unknown): boolean {
     return error instanceof LeaseLostError && error === this.#watchdog.poll();
@@ -313,6 +320,7 @@ export class RenewedLease implements Lease, Activity {
       this.#hold?.end(this.#watchdog.hasGivenUp ? undefined : reasonOf(loss));
       // A holder need not release a lost lease, for instance one that runs out at `maxHoldMs`.
       if (this.#isHeldWithoutWork()) activities.remove(this.#id);
+      this.#lost?.abort(loss);
     };
   }
 

@@ -7,6 +7,7 @@ import { type OnceOptions, toFields } from "../options.js";
 import { Endpoint } from "../service/endpoint.js";
 import { type Reply, STORE_TIMEOUT_MS, TIMEOUT_MS, type Transport } from "../service/transport.js";
 import { EnclosingWork } from "../work/enclosing-work.js";
+import { runInside } from "../work/once-inside.js";
 import { finished, refuseFunction } from "../work/unfinished.js";
 import type { Work } from "../work/work.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "./http-status.js";
@@ -23,11 +24,21 @@ export async function runOnce<T>(
   // The work may change the payload's object, and a late result needs it as it was.
   const options = { ...given, payload: checkedPayload(given.payload) };
   const around = inTransaction === true ? [] : EnclosingWork.running();
-  if (around.length > 0) await EnclosingWork.refuseOnce(around, options.signal);
+  const call = () => lookUpOrRun(leasing, transport, key, options, given.payload, work);
+  return await (around.length > 0 ? runInside(around, call) : call());
+}
 
+async function lookUpOrRun<T>(
+  leasing: Leasing,
+  transport: Transport,
+  key: string,
+  options: OnceOptions,
+  givenPayload: unknown,
+  work: Work<Lease, T>,
+): Promise<Jsonified<T>> {
   const begun = await begin(leasing, transport, key, options)
     .catch((error) => {
-      const payload = hasCode(error, "other-payload") ? otherForm(given.payload) : undefined;
+      const payload = hasCode(error, "other-payload") ? otherForm(givenPayload) : undefined;
       return payload === undefined ? Promise.reject(error) : begin(leasing, transport, key, { ...options, payload });
     })
     .catch((error) => (error === options.signal?.reason ? throwWithoutHttpStatus(error) : throwWithHttpStatus(error)));

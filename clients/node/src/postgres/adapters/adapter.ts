@@ -2,6 +2,7 @@
 // libraries, which it recognizes by their members, since this package imports none of them.
 
 import { type FencepostError, failure } from "../../errors.js";
+import type { PgClient } from "./pg-client.js";
 
 /** Sends one statement without parameters in a transaction, and returns its rows, as objects or as arrays. */
 export type SendStatement = (text: string) => Promise<readonly unknown[]>;
@@ -19,11 +20,19 @@ export interface DatabaseAdapter<Tx> {
   runTransaction(body: (tx: Tx, send: SendStatement) => Promise<void>, admit: (text: string) => void): Promise<unknown>;
 }
 
-export type RunTransaction = DatabaseAdapter<unknown>["runTransaction"];
-export type Admit = Parameters<RunTransaction>[1];
+export type Admit = (text: string) => void;
+/** As in `DatabaseAdapter`, but `body` also gets the connection, if the library shows one of `pg`. */
+export type RunTransaction = (
+  body: (tx: unknown, send: SendStatement, client?: PgClient) => Promise<void>,
+  admit: Admit,
+) => Promise<unknown>;
 
 /** An adapter of this package, which knows more about its library. */
-export interface Adapter extends DatabaseAdapter<unknown> {
+export interface Adapter {
+  library?: Library;
+  runTransaction: RunTransaction;
+  /** Like `runTransaction`, for a library that can send statements before `body` gets to set the isolation level. */
+  runReadCommitted?: RunTransaction;
   /** Like `runTransaction`, but `body` sends the BEGIN, in a script. `send` returns the rows of all its statements. */
   runScript?: RunTransaction | undefined;
   /** The driver's own limit for a statement, unless the library hides it. */
@@ -32,11 +41,16 @@ export interface Adapter extends DatabaseAdapter<unknown> {
   timeZone?: string | undefined;
   /** Whether callers are queueing for the pool's connections. */
   isExhausted?: (() => boolean) | undefined;
+  /** Whether the user has passed a `Client` of `pg` instead of a pool. */
+  isSingleConnection?: boolean;
 }
 
 /** The user's own transaction, as `transactionLock` and `transactionOnce` need it. */
 export interface LockTarget {
+  library?: Library;
   send: SendStatement;
+  /** The connection, if the library shows one of `pg`. */
+  client?: PgClient;
   /** Whether the library knows that a transaction is open. Otherwise the server has to tell. */
   isOpen: boolean;
   takesScripts?: boolean;
@@ -56,8 +70,11 @@ export interface LockTarget {
   lend?: (<T>(admit: Admit, use: (tx: unknown) => Promise<T>) => Promise<T>) | undefined;
 }
 
-/** Each function returns `undefined` for the objects of other libraries. */
+/** `adapterOf` and `lockTargetOf` return `undefined` for the objects of other libraries. */
 export interface Library {
+  readonly name: string;
+  /** Sends a statement as the user's work would. Only a library whose guard rests on private members needs it. */
+  query?(tx: never, text: string): PromiseLike<unknown>;
   adapterOf(db: unknown): Adapter | undefined;
   lockTargetOf(tx: unknown): LockTarget | Promise<LockTarget> | undefined;
 }

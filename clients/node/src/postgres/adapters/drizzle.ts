@@ -32,12 +32,16 @@ interface Cache {
 }
 
 export const drizzle: Library = {
+  name: "Drizzle",
+  query: (tx: Drizzle, text) => tx.execute(text),
+
   adapterOf(db) {
     const session = sessionOf(db);
     const driver = session && (pg.adapterOf(session.client) ?? postgresJs.adapterOf(session.client));
     if (!driver) return undefined;
     const { runTransaction, runScript } = driver;
     return Object.assign(driver, {
+      timeZone: "UTC",
       runTransaction: withDrizzle(session, runTransaction),
       runScript: runScript && withDrizzle(session, runScript),
     });
@@ -69,7 +73,10 @@ function withDrizzle(session: Session, run: RunTransaction): RunTransaction {
     const onMutate = async (mutation: unknown) => void mutations.push(mutation);
     const cache = session.options?.cache && { strategy: () => "explicit", get() {}, put() {}, onMutate };
     try {
-      return await run(async (client, send) => body(await transactionOn(client, session, cache), send), admit);
+      return await run(
+        async (lent, send, client) => body(await transactionOn(lent, session, cache), send, client),
+        admit,
+      );
     } finally {
       await Promise.all(mutations.map(async (each) => session.options?.cache?.onMutate(each))).catch((error) => {
         warn(`Drizzle's cache may be out of date, because its invalidation has failed: ${messageOf(error)}`);

@@ -8,7 +8,8 @@ import {
   type Library,
   outsideTransaction,
 } from "./adapter.js";
-import { lastStatusOf, lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+import { lastStatusOf, lendPg, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+import type { PgClient } from "./pg-client.js";
 
 interface Knex {
   readonly isTransaction?: boolean;
@@ -18,7 +19,7 @@ interface Knex {
     acquireConnection(): Promise<PgClient & { __knex__disposed?: unknown }>;
     releaseConnection(connection: PgClient): Promise<void>;
   };
-  raw: unknown;
+  raw(text: string): PromiseLike<unknown>;
   transaction(options: object): Promise<Transaction>;
 }
 
@@ -33,6 +34,9 @@ interface Transaction extends Knex {
 }
 
 export const knex: Library = {
+  name: "Knex",
+  query: (tx: Knex, text) => tx.raw(text),
+
   adapterOf(db) {
     if (!isKnex(db)) return undefined;
     if (db.isTransaction) throw insideTransaction();
@@ -50,7 +54,7 @@ export const knex: Library = {
           tx.executionPromise.catch(() => {});
           Object.assign(tx, { commit: async () => admit("COMMIT"), rollback: async () => admit("ROLLBACK") });
           isLent = true;
-          await body(tx, (text) => sendTo(client, text)).catch(async (error) => {
+          await body(tx, (text) => sendTo(client, text), client).catch(async (error) => {
             isLent = false;
             await rollback(error);
             throw error;

@@ -2,6 +2,7 @@
 
 import { type Admit, hasMethods, insideTransaction, type Library, type SendStatement } from "./adapter.js";
 import { type DialectConnection, executeGuarded, mayNeedGuard } from "./kysely-postgres-js-3.js";
+import { noteCursor } from "./loan.js";
 import { refuseOpenTransaction } from "./pg.js";
 
 /** A transaction of Kysely. */
@@ -30,6 +31,9 @@ interface Executor {
 }
 
 export const kysely: Library = {
+  name: "Kysely",
+  query: (tx: Kysely, text) => tx.executeQuery(rawQuery(text)),
+
   adapterOf(db) {
     if (!isKysely(db)) return undefined;
     if (db.isTransaction) throw insideTransaction();
@@ -50,10 +54,13 @@ export const kysely: Library = {
 
 function senderOf(db: Kysely): SendStatement {
   const plain = guarded(db.withoutPlugins()); // they could parse the values of a reply
-  return async (sql) => {
-    const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
-    return (await plain.executeQuery({ sql, parameters: [], query, queryId: { queryId: "fencepost" } })).rows;
-  };
+  return async (text) => (await plain.executeQuery(rawQuery(text))).rows;
+}
+
+/** Returns what `CompiledQuery.raw` does. */
+function rawQuery(sql: string): object {
+  const query = { kind: "RawNode", sqlFragments: [sql], parameters: [] };
+  return { sql, parameters: [], query, queryId: { queryId: "fencepost" } };
 }
 
 /** Returns a copy whose first statement guards the connection, if that is one of postgres.js 3. */
@@ -65,8 +72,21 @@ function guarded(db: Kysely): Kysely {
 function lend(tx: Kysely, admit: Admit): Kysely {
   return around(tx, (text, send) => {
     admit(text);
-    return send();
+    const result = send();
+    return hasMethods<AsyncGenerator>(result, "next", "return") ? lendStream(result, admit) : result;
   });
+}
+
+/** A cursor can be closed only while its session lasts, and a stream that we have ended must not look complete. */
+async function* lendStream(stream: AsyncGenerator, admit: Admit): AsyncGenerator {
+  let isRevoked = false;
+  const onRevoke = () => {
+    isRevoked = true;
+    stream.return(undefined).catch(() => {});
+  };
+  noteCursor(admit, { onRevoke });
+  yield* stream;
+  if (isRevoked) admit("");
 }
 
 /**

@@ -12,7 +12,8 @@ import {
 import { type DrizzleTransaction, drizzle } from "./drizzle.js";
 import { knex } from "./knex.js";
 import { type KyselyTransaction, kysely } from "./kysely.js";
-import { type PgConnection, pg } from "./pg.js";
+import { pg } from "./pg.js";
+import type { PgConnection } from "./pg-client.js";
 import { postgresJs } from "./postgres-js.js";
 import { isPrisma8, prisma, unsupportedPrisma } from "./prisma.js";
 import { sequelize } from "./sequelize.js";
@@ -77,7 +78,7 @@ export function adapterOf(db: unknown, call: string): Adapter {
   if (hasMethods<DatabaseAdapter<unknown>>(db, "runTransaction")) return db;
   for (const library of LIBRARIES) {
     const adapter = library.adapterOf(db);
-    if (adapter) return adapter;
+    if (adapter) return Object.assign(adapter, { library });
   }
   if (isPrisma8(db)) throw unsupportedPrisma();
   throw failure("invalid", `${call} needs the pool or database of ${NAMES}, on PostgreSQL; ${OTHERS}`);
@@ -86,7 +87,8 @@ export function adapterOf(db: unknown, call: string): Adapter {
 export function lockTargetOf(tx: unknown, call: string): LockTarget | Promise<LockTarget> {
   for (const library of LIBRARIES) {
     const target = library.lockTargetOf(tx);
-    if (target) return target;
+    if (target && "then" in target) return target.then((found) => ({ ...found, library }));
+    if (target) return { ...target, library };
   }
   if (typeof tx === "function") return functionTarget(tx as SendStatement);
   if (isPrisma8(tx)) throw unsupportedPrisma();

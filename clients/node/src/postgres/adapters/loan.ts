@@ -8,7 +8,15 @@ const LEADING_COMMENTS = /^(\s*(--.*|\/\*[\s\S]*?\*\/))*/;
 const ENDS_TRANSACTION = /^\s*(commit|end|abort|rollback(?!(\s+work|\s+transaction)?\s+to\b))\b/i;
 const ONLY_ROLLBACK = /^\s*rollback[\s;]*$/i;
 
-const CLEAN_UPS = new WeakMap<Admit, (() => void)[]>();
+const LOANS = new WeakMap<Admit, Loan>();
+
+/** What an adapter does with a cursor that is still open. */
+interface OpenCursor {
+  /** The work has ended. */
+  onEnd?(): void;
+  /** The work goes on, but its connection may be closed. */
+  onRevoke(): void;
+}
 
 /**
  * The time in which the work may send statements. It ends when the work returns, since a statement that it has not
@@ -19,15 +27,19 @@ const CLEAN_UPS = new WeakMap<Admit, (() => void)[]>();
  * after that would otherwise be committed, although the call fails.
  */
 export class Loan {
+  /** Whether a statement has come to `admit`. */
+  hasSeenStatement = false;
+  readonly cursors: OpenCursor[] = [];
   readonly #committer: string;
   readonly #check: () => void;
   #isOpen = false;
-  #refusal: FencepostError | undefined;
+  #refusal: unknown;
 
   /** The messages tell the user to leave the commit to `committer`. `check` can refuse a statement for other reasons. */
   constructor(committer = "fenced", check = () => {}) {
     this.#committer = committer;
     this.#check = check;
+    LOANS.set(this.admit, this);
   }
 
   async run<T>(work: () => T | PromiseLike<T>): Promise<T> {
@@ -41,12 +53,19 @@ export class Loan {
       throw this.#refusal && [cause, original, driverError].includes(this.#refusal) ? this.#refusal : error;
     } finally {
       this.#isOpen = false;
-      for (const cleanUp of CLEAN_UPS.get(this.admit)?.splice(0) ?? []) cleanUp();
+      for (const cursor of this.cursors.splice(0)) cursor.onEnd?.();
     }
+  }
+
+  /** Refuses all further statements with `reason`, although the work goes on. */
+  revoke(reason: unknown): void {
+    this.#refusal ??= reason;
+    for (const cursor of this.cursors) cursor.onRevoke();
   }
 
   /** Throws unless the statement may be sent. */
   readonly admit: Admit = (text) => {
+    this.hasSeenStatement = true;
     if (!this.#isOpen) throw workHasEnded();
     if (this.#refusal) throw this.#refusal;
     this.#check();
@@ -60,11 +79,9 @@ export class Loan {
   };
 }
 
-/** Calls `cleanUp` when the work ends to which `admit` belongs. */
-export function atEndOfLoan(admit: Admit, cleanUp: () => void): void {
-  CLEAN_UPS.set(admit, CLEAN_UPS.get(admit) ?? [])
-    .get(admit)
-    ?.push(cleanUp);
+/** Tells the loan to which `admit` belongs that its work has opened a cursor. */
+export function noteCursor(admit: Admit, cursor: OpenCursor): void {
+  LOANS.get(admit)?.cursors.push(cursor);
 }
 
 export function workHasEnded(): FencepostError {

@@ -18,23 +18,8 @@ import {
   type SendStatement,
   withMembers,
 } from "./adapter.js";
-import { atEndOfLoan, workHasEnded } from "./loan.js";
-
-/** A connection of `pg`: a `Client`, or one from `pool.connect()`. */
-export interface PgConnection {
-  query(text: string, values?: unknown[]): Promise<{ rows: unknown[] }>;
-  escapeLiteral(text: string): string;
-}
-
-export interface PgClient extends PgConnection, EventEmitter {
-  readonly connectionParameters?: { query_timeout?: unknown };
-  /** `pg-native` has none. */
-  readonly connection?: EventEmitter;
-  readonly readyForQuery?: boolean;
-  readonly pipeline?: boolean;
-  getTransactionStatus?(): string | null;
-  end(): Promise<void>;
-}
+import { noteCursor, workHasEnded } from "./loan.js";
+import type { PgClient, PgConnection } from "./pg-client.js";
 
 interface PgPool {
   readonly waitingCount: number;
@@ -48,6 +33,8 @@ interface Cursor {
   submit(): Error | undefined;
   close?(then: () => void): void;
   destroy?(): void;
+  /** A stream reads from this one. */
+  readonly cursor?: Cursor;
 }
 
 /** The single connections on which a call is running. */
@@ -60,20 +47,23 @@ const WATCHED = new WeakMap<EventEmitter, { status?: string; transaction: object
 const SENDERS = new Turns<object>();
 
 export const pg: Library = {
+  name: "pg",
+
   adapterOf(db) {
     if (!isClient(db) && !isPool(db)) return undefined;
     // Refuse before the wait for the locks, which that transaction may hold.
     if (isClient(db) && (IN_USE.has(db) || LENT.has(db) || statusOf(db) === "T")) throw insideTransaction();
     const adapter: Adapter = {
       runTransaction(body, admit) {
-        return runScript((tx, send) => send("BEGIN").then(() => body(tx, send)), admit);
+        return runScript((tx, send, client) => send("BEGIN").then(() => body(tx, send, client)), admit);
       },
+      isSingleConnection: !isPool(db),
       isExhausted: () => isPool(db) && db.waitingCount > 0,
     };
     const runScript: RunTransaction = (body, admit) =>
       withClient(db, (client, send) => {
         adapter.timeoutMs = timeoutOf(client);
-        return body(lendPg(client, admit), send);
+        return body(lendPg(client, admit), send, client);
       });
     adapter.runScript = runScript;
     return adapter;
@@ -95,7 +85,7 @@ export function pgLockTarget(client: PgClient, hasEnded = () => false): LockTarg
     });
   const { connection } = client;
   const identify = connection && (() => watch(connection).transaction);
-  return { send, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client), identify };
+  return { send, client, isOpen: statusOf(client) === "T", takesScripts: true, timeoutMs: timeoutOf(client), identify };
 }
 
 function watch(connection: EventEmitter): { status?: string; transaction: object } {
@@ -122,7 +112,8 @@ export function lendPg(client: PgClient, admit: Admit, isLent = () => true): PgC
       return queueMicrotask(() => callback(refusal));
     }
     // A cursor that stayed open would hold up our next statement for ever, and so keep the lock.
-    if (Object(args[0]).submit) atEndOfLoan(admit, () => close(args[0] as Cursor));
+    const cursor = args[0] as Cursor | undefined;
+    if (cursor?.submit) noteCursor(admit, { onEnd: () => close(cursor), onRevoke: () => skipClosing(cursor) });
     return Reflect.apply(client.query, client, args);
   };
   const lent = withMembers(client, { query, release: refuseRelease, end: refuseRelease });
@@ -230,4 +221,10 @@ function close(cursor: Cursor): void {
   cursor.submit = workHasEnded; // it may still be waiting for its turn
   if (cursor.destroy) cursor.destroy();
   else cursor.close?.(() => {});
+}
+
+/** `close` waits for the server's reply, and so would keep the work from ending once we have closed the connection. */
+function skipClosing(opened: Cursor): void {
+  const cursor = opened.cursor ?? opened;
+  if (cursor.close) cursor.close = (then?: () => void) => Promise.resolve().then(then);
 }

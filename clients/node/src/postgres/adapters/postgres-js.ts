@@ -40,6 +40,9 @@ const VIEWS = new WeakSet<Sql>();
 const FORGIVING = new WeakMap<Sql, Sql>();
 
 export const postgresJs: Library = {
+  name: "postgres.js",
+  query: (tx: Sql, text) => tx.unsafe(text),
+
   adapterOf(db) {
     if (!isSql(db)) return undefined;
     if (db.savepoint) throw insideTransaction();

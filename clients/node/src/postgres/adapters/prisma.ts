@@ -27,18 +27,21 @@ interface Operation {
 const NO_LIMITS = { timeout: 2 ** 31 - 1, maxWait: 2 ** 31 - 1 };
 
 export const prisma: Library = {
+  name: "Prisma",
+  query: (tx: Prisma, text) => tx.$queryRawUnsafe(text),
+
   adapterOf(db) {
     if (!isPrisma(db)) return undefined;
     if (!db.$connect) throw insideTransaction();
     return {
       timeZone: "UTC",
       runTransaction(body, admit) {
-        let ownText: string | undefined;
+        const ownTexts = new Set<string>();
         // One call can take several statements, so one that the work has not awaited could go on after the check.
         const running = new Set<Promise<unknown>>();
         const $allOperations = async ({ model, args, query }: Operation) => {
           const text = model ? "" : String(Array.isArray(args) ? args[0] : Object(args).sql);
-          if (text !== ownText) admit(text);
+          if (!ownTexts.delete(text)) admit(text);
           const result = Promise.resolve(query(args));
           running.add(result);
           return await result.finally(() => running.delete(result));
@@ -46,7 +49,7 @@ export const prisma: Library = {
         const run = async (tx: Prisma) => {
           const send = async (text: string) => {
             await Promise.allSettled(running);
-            ownText = text;
+            ownTexts.add(text);
             return await tx.$queryRawUnsafe(text);
           };
           await body(tx, send).finally(() => Promise.allSettled(running));

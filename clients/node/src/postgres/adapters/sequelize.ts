@@ -11,12 +11,14 @@ import {
   unsupportedVersion,
   withMembers,
 } from "./adapter.js";
-import { isClient, lendPg, type PgClient, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+import { isClient, lendPg, pgLockTarget, sendTo, timeoutOf } from "./pg.js";
+import type { PgClient } from "./pg-client.js";
 
 interface Sequelize {
   readonly options: { timezone?: string };
   readonly connectionManager: { pool?: { waiting?: number } };
   getDialect(): string;
+  query(text: string, options: object): Promise<unknown>;
   transaction<T>(body: (transaction: Transaction) => Promise<T>): Promise<T>;
 }
 
@@ -32,6 +34,9 @@ interface Transaction {
 type Hook = (transaction: Transaction) => unknown;
 
 export const sequelize: Library = {
+  name: "Sequelize",
+  query: (transaction: Transaction, text) => transaction.sequelize.query(text, { transaction, logging: false }),
+
   adapterOf(db) {
     refuseNewerVersion(db);
     if (isTransaction(db)) throw insideTransaction();
@@ -49,7 +54,9 @@ export const sequelize: Library = {
           // After `Sequelize.useCLS`, queries find their transaction here.
           const namespace = Object(db.constructor)._cls;
           namespace?.set("transaction", lent);
-          await body(lent, (text) => sendTo(client, text)).finally(() => namespace?.set("transaction", transaction));
+          await body(lent, (text) => sendTo(client, text), client).finally(() =>
+            namespace?.set("transaction", transaction),
+          );
           return transaction;
         });
         // An error of a hook would look like a failed commit.

@@ -8,9 +8,11 @@ import {
   insideTransaction,
   type Library,
   outsideTransaction,
+  type RunTransaction,
   withMembers,
 } from "./adapter.js";
-import { commitOn, lendPg, type PgClient, pgLockTarget, refuseRelease, sendTo, timeoutOf } from "./pg.js";
+import { commitOn, lendPg, pgLockTarget, refuseRelease, sendTo, timeoutOf } from "./pg.js";
+import { closeClient, type PgClient } from "./pg-client.js";
 
 interface DataSource {
   readonly options: { type: string; cache?: boolean | { alwaysEnabled?: boolean } };
@@ -26,6 +28,7 @@ interface Manager {
   readonly connection: DataSource;
   readonly queryRunner?: QueryRunner;
   findOneBy: unknown;
+  query(text: string): Promise<unknown>;
 }
 
 interface QueryRunner {
@@ -36,21 +39,24 @@ interface QueryRunner {
   /** What the user passes to subscribers. */
   data: object;
   connect(): Promise<PgClient>;
-  startTransaction(): Promise<void>;
+  startTransaction(isolationLevel?: string): Promise<void>;
   commitTransaction(): Promise<void>;
   rollbackTransaction(): Promise<void>;
   release(): Promise<void>;
 }
 
 export const typeorm: Library = {
+  name: "TypeORM",
+  query: (tx: Manager, text) => tx.query(text),
+
   adapterOf(db) {
     const { source, runner: given } = partsOf(db);
     if (!source) return undefined;
     if (given?.isTransactionActive) throw insideTransaction();
     const uncached = withMembers(source, { queryResultCache: undefined });
-    const adapter: Adapter = {
-      isExhausted: () => Boolean(source.driver.master?.waitingCount),
-      async runTransaction(body, admit) {
+    const runAt =
+      (isolationLevel?: string): RunTransaction =>
+      async (body, admit) => {
         const runner = source.createQueryRunner();
         if (given) runner.data = given.data;
         const client = await runner.connect();
@@ -62,16 +68,20 @@ export const typeorm: Library = {
         uncached.createEntityManager(runner); // for subscribers, which may send statements at the commit too
 
         try {
-          await runner.startTransaction();
-          await body(manager, (text) => sendTo(client, text));
+          await runner.startTransaction(isolationLevel);
+          await body(manager, (text) => sendTo(client, text), client);
           await commit(runner, client);
         } catch (error) {
-          await rollBack(runner).catch(() => void client.on("error", () => {}).end());
+          await rollBack(runner).catch(() => closeClient(client));
           throw error;
         } finally {
           await runner.release();
         }
-      },
+      };
+    const adapter: Adapter = {
+      isExhausted: () => Boolean(source.driver.master?.waitingCount),
+      runTransaction: runAt(),
+      runReadCommitted: runAt("READ COMMITTED"),
     };
     return adapter;
   },

@@ -4,23 +4,29 @@
 // The rows advance in a transaction of their own. Otherwise a holder that is paused after its read would keep them
 // locked, and the next holder could not work.
 
-import { BusyError, failure, warn } from "../../errors.js";
+import { failure } from "../../errors.js";
 import type { Lease } from "../../lease/lease.js";
 import { MAX_NAMES, type Several, type SeveralLeases } from "../../lease/several.js";
 import { optionsOf, type SeveralOptions, settingsOf, toSpan } from "../../options.js";
+import { forwardAbort } from "../../runtime/activities.js";
 import { Stopwatch } from "../../runtime/stopwatch.js";
 import { EnclosingWork } from "../../work/enclosing-work.js";
 import type { NestingCheck } from "../../work/nesting.js";
+import { refuseStatementOfOnce } from "../../work/once-inside.js";
 import { finished } from "../../work/unfinished.js";
 import { type Returned, workOf } from "../../work/work.js";
 import { type Adapter, firstRow, type RunTransaction, type SendStatement } from "../adapters/adapter.js";
+import { testGuard } from "../adapters/guard-test.js";
 import { adapterOf, type TransactionOf } from "../adapters/libraries.js";
 import { Loan } from "../adapters/loan.js";
+import type { PgClient } from "../adapters/pg-client.js";
 import { findServerError } from "../server-errors.js";
-import { ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS } from "../sql.js";
+import { ADVANCE_AGAIN, ADVANCE_ROWS, BEGIN_WORK, CHECK_ROWS } from "../sql.js";
+import { rollBackEarly } from "./early-rollback.js";
 import { explain, explainAdvance, explainCheck, explainCommit, rethrowAs } from "./failures.js";
 import { FENCED_HOLDINGS, HeldLease, nestedCall } from "./held-lease.js";
 import { PoolWait } from "./pool-wait.js";
+import { RowWait } from "./row-wait.js";
 import { type LeasedRow, type NamedRow, namedRow } from "./rows.js";
 
 /** The function that you pass to `fenced`. Send all its statements through `tx`, and leave the commit to `fenced`. */
@@ -42,17 +48,23 @@ export interface FencedOptions<Db> extends SeveralOptions {
 
 /** How often the advance is repeated after a deadlock or a serialization failure. */
 const CONFLICT_RETRIES = 4;
-/** The advance waits this long for a locked row whatever `waitMs` is, since the last holder may just be committing. */
-const FIRST_WAIT_MS = 1000;
-/** For a library that hides its driver's timeout. */
-const ASSUMED_TIMEOUT_MS = 1000;
 
-type Body = (tx: unknown, send: SendStatement, loan: Loan) => Promise<void>;
+/** One transaction of a call. Our own statements go through `send`, and those of the user through `tx` and its `loan`. */
+interface Lent {
+  tx: unknown;
+  send: SendStatement;
+  client: PgClient | undefined;
+  loan: Loan;
+}
 
 /** The locks under which a call runs. */
 interface Holding {
   held: Several;
   confirm(): Promise<void>;
+  /** Aborts at a loss, and not at a stop. */
+  lossSignal: AbortSignal;
+  /** Runs the work so that nested calls can be found. */
+  mark(work: () => unknown): Promise<unknown>;
 }
 
 /** One call of `fenced`. */
@@ -66,7 +78,9 @@ export class FencedCall {
   readonly #setup: FencedOptions<unknown>["setup"];
   readonly #lease: HeldLease | undefined;
   readonly #began = new Stopwatch();
+  readonly #enclosing = new EnclosingWork("fenced");
   #hasWorkBegun = false;
+  #isChecked = false;
   #result: unknown;
 
   /** Without `second`, `first` is the work. */
@@ -106,7 +120,8 @@ export class FencedCall {
   ): Promise<unknown> {
     const lease = this.#lease;
     if (lease) {
-      const run = () => this.#runUnder(lease, (work) => lease.mark(this.#db, work));
+      const { held, confirm, lossSignal } = lease;
+      const run = () => this.#runUnder({ held, confirm, lossSignal, mark: (work) => lease.mark(this.#db, work) });
       await lease.inTurn(this.#db, this.#leftMs, this.#options.signal, run).catch(async (error) => {
         // A leader's signal also aborts at a stop, so only `check` tells of a loss.
         throw explain(error, await Promise.try(lease.held.check).catch((loss) => loss));
@@ -119,7 +134,8 @@ export class FencedCall {
     held.beginWork();
     FENCED_HOLDINGS.add(held);
     try {
-      await this.#runUnder({ held, confirm: () => held.confirm() }, (work) => nesting.holding(locks, work)(undefined));
+      const mark = (work: () => unknown) => nesting.holding(locks, work)(undefined);
+      await this.#runUnder({ held, confirm: () => held.confirm(), lossSignal: held.signal, mark });
     } catch (error) {
       throw explain(error, await release(held));
     }
@@ -132,115 +148,136 @@ export class FencedCall {
     return Math.ceil((this.#options.waitMs ?? Infinity) - this.#began.elapsedMs);
   }
 
-  /** Makes attempts until the work has begun. `mark` runs the work so that nested calls can be found. */
-  async #runUnder(holding: Holding, mark: (work: () => unknown) => Promise<unknown>): Promise<void> {
+  /** Makes attempts until the work has begun. */
+  async #runUnder(holding: Holding): Promise<void> {
     const { signal, waitMs = Infinity } = this.#options;
-    let waitedMs = 0; // ends the wait even in a test that has stopped the clocks
-    let hasWarned = false;
+    const wait = new RowWait(waitMs, this.#began, this.#adapter);
     for (let conflicts = 0; ;) {
       signal?.throwIfAborted();
       holding.held.check();
-      let sliceMs = 0;
-      const nextSliceMs = () => {
-        // No signal can cancel a request, and one request can wait both for a row and for its turn.
-        sliceMs = Math.ceil(Math.min(FIRST_WAIT_MS, (this.#adapter.timeoutMs ?? ASSUMED_TIMEOUT_MS) / 4));
-        return sliceMs;
-      };
       try {
-        return await this.#attempt(holding, nextSliceMs, mark);
+        return await this.#attempt(holding, wait);
       } catch (error) {
         if (this.#hasWorkBegun) throw error;
         // The last writes of an older holder must not make the present one fail.
         if (findServerError(error, "40001", "40P01") && conflicts++ < CONFLICT_RETRIES) continue;
         const busy = findServerError(error, "FP017");
         if (!busy) throw await explainAdvance(error, this.#rows[0].table, holding.confirm);
-
-        const isTurn = busy.message.startsWith("another fenced call");
-        if (isTurn && this.#lease?.isNested()) throw nestedCall();
+        if (this.#lease?.isNested() && (await this.#isTurnTaken(holding.held))) throw nestedCall();
         signal?.throwIfAborted();
-        waitedMs += sliceMs;
-        if (waitedMs < FIRST_WAIT_MS) continue;
-        const problem = `${busy.message}; ${busy.hint}`;
-        if (Math.min(this.#leftMs, waitMs - waitedMs) <= 0) {
-          throw new BusyError("busy", problem, { lock: busy.detail ?? "", cause: error });
-        }
-        if (!hasWarned && !isTurn) warn(`fenced is waiting, because ${problem}`);
-        hasWarned ||= !isTurn;
+        wait.noteBusy(busy, error);
       }
     }
   }
 
-  async #attempt(
-    { held, confirm }: Holding,
-    sliceMs: () => number,
-    mark: (work: () => unknown) => Promise<unknown>,
-  ): Promise<void> {
+  async #attempt(holding: Holding, wait: RowWait): Promise<void> {
     const adapter = this.#adapter;
-    const rows = [...this.#rows, ...(this.#lease ? held.names.map((lock) => ({ lock })) : [])];
-    const fenced = rows.map((row) => ({ ...row, fence: String(held.fence(row.lock)) }));
+    const rows = this.#rowsWithFences(holding.held);
+    const advanceRows = wait.hasBegun ? ADVANCE_AGAIN : ADVANCE_ROWS;
     const call = () =>
-      JSON.stringify({ rows: fenced, wait_ms: sliceMs(), shares_lease: Boolean(this.#lease), can_ask_store: true });
+      JSON.stringify({ rows, ...wait.nextSlice(), shares_lease: Boolean(this.#lease), can_ask_store: true });
+
+    if (adapter.runScript && !this.#setup) {
+      return await this.#transaction(adapter.runScript, holding.held, async (lent) => {
+        const text = call();
+        const [advance, begin] = [advanceRows, BEGIN_WORK].map((template) => this.#statement(template, text));
+        const results = await lent.send(`BEGIN ISOLATION LEVEL READ COMMITTED; ${advance}; COMMIT; BEGIN; ${begin}`);
+        await this.#workAndCheck(holding, lent, textOf(results), textOf(results.slice(1)));
+      });
+    }
+
     let advanced = "";
-    let isChecked = false;
+    const run: RunTransaction = (body, admit) => adapter.runTransaction(body, admit);
+    await this.#transaction(adapter.runReadCommitted ?? run, holding.held, async (lent) => {
+      await lent.send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
+      await this.#setUp(lent);
+      advanced = textOf(await lent.send(this.#statement(advanceRows, call())));
+    });
+    await this.#transaction(run, holding.held, async (lent) => {
+      await this.#setUp(lent);
+      const transactionId = textOf(await lent.send(this.#statement(BEGIN_WORK, advanced)));
+      await this.#workAndCheck(holding, lent, advanced, transactionId);
+    });
+  }
 
-    const work: Body = async (tx, send, loan) => {
-      held.check();
-      this.#options.signal?.throwIfAborted();
-      this.#hasWorkBegun = true;
-      this.#result = await loan.run(() => new EnclosingWork("fenced").run(() => mark(() => this.#work(tx, held))));
+  /** The transaction commits if this returns, so from then on a loss no longer touches it. */
+  async #workAndCheck(holding: Holding, lent: Lent, advanced: string, transactionId: string): Promise<void> {
+    const { held, confirm, lossSignal, mark } = holding;
+    const { tx, send, client, loan } = lent;
+    await loan.run(() => testGuard("fenced", this.#adapter.library, tx, loan));
+    held.check();
+    this.#options.signal?.throwIfAborted();
+    this.#hasWorkBegun = true;
 
+    let rolledBack: Promise<void> | undefined;
+    const abort = (loss: unknown) => {
+      loan.revoke(loss);
+      rolledBack = rollBackEarly(this.#adapter, { send, client, transactionId: BigInt(transactionId) });
+    };
+    const unlink = forwardAbort([lossSignal], { abort });
+    try {
+      this.#result = await loan.run(() => this.#enclosing.run(() => mark(() => this.#work(tx, held))));
       const checked = await send(this.#statement(CHECK_ROWS, advanced)).catch((error) =>
         Promise.reject(explainCheck(error)),
       );
       // While the store still has the leases, no newer holder has existed.
       if (firstRow(checked)[0] !== null) await confirm().catch(rethrowAs("stale"));
       held.check();
-      isChecked = true;
-    };
-    const signals = [this.#options.signal, this.#lease ? undefined : held.signal];
-    const transaction = (run: RunTransaction, body: Body) =>
-      this.#transaction(run, new PoolWait(this.#db, adapter, this.#leftMs, signals), body).catch((error) => {
-        throw isChecked ? explainCommit(error, this.#rows[0].lock) : error;
-      });
-
-    if (adapter.runScript && !this.#setup) {
-      return await transaction(adapter.runScript, async (tx, send, loan) => {
-        const text = call();
-        const [advance, begin] = [ADVANCE_ROWS, BEGIN_WORK].map((template) => this.#statement(template, text));
-        const script = `BEGIN ISOLATION LEVEL READ COMMITTED; ${advance}; COMMIT; BEGIN; ${begin}`;
-        advanced = String(firstRow(await send(script))[0]);
-        await work(tx, send, loan);
-      });
+      this.#isChecked = true;
+    } finally {
+      unlink();
+      await rolledBack;
     }
-    const setUp = async (tx: unknown) => await finished(await this.#setup?.(tx));
-    const run: RunTransaction = (body, admit) => adapter.runTransaction(body, admit);
-    await transaction(run, async (tx, send, loan) => {
-      await send("SET TRANSACTION ISOLATION LEVEL READ COMMITTED");
-      await loan.run(() => setUp(tx));
-      advanced = String(firstRow(await send(this.#statement(ADVANCE_ROWS, call())))[0]);
-    });
-    await transaction(run, async (tx, send, loan) => {
-      await loan.run(() => setUp(tx));
-      await send(this.#statement(BEGIN_WORK, advanced));
-      await work(tx, send, loan);
-    });
+  }
+
+  /** The advance fails alike for a turn and for a row, whereas this statement touches no row. */
+  async #isTurnTaken(held: Several): Promise<boolean> {
+    const call = JSON.stringify({ rows: this.#rowsWithFences(held), wait_ms: 1, on_commit: "allow" });
+    try {
+      await this.#transaction(
+        (body, admit) => this.#adapter.runTransaction(body, admit),
+        held,
+        async (lent) => {
+          await this.#setUp(lent);
+          await lent.send(this.#statement(BEGIN_WORK, call));
+        },
+      );
+      return false;
+    } catch (error) {
+      if (findServerError(error, "FP017", "40001")) return true;
+      throw error;
+    }
+  }
+
+  /** A lease that the caller has passed also declares those of its locks that no row names. */
+  #rowsWithFences(held: Several): object[] {
+    const rows = [...this.#rows, ...(this.#lease ? held.names.map((lock) => ({ lock })) : [])];
+    return rows.map((row) => ({ ...row, fence: String(held.fence(row.lock)) }));
+  }
+
+  #setUp({ tx, loan }: Lent): Promise<unknown> {
+    return loan.run(async () => await finished(await this.#setup?.(tx)));
   }
 
   /** Ends with the error of `body` if that fails, and never before `body` has ended, whatever the library does. */
-  async #transaction(run: RunTransaction, wait: PoolWait, body: Body): Promise<void> {
-    const loan = new Loan();
+  async #transaction(run: RunTransaction, held: Several, body: (lent: Lent) => Promise<void>): Promise<void> {
+    const signals = [this.#options.signal, this.#lease ? undefined : held.signal];
+    const wait = new PoolWait(this.#db, this.#adapter, this.#leftMs, signals);
+    const loan = new Loan("fenced", () => refuseStatementOfOnce(this.#enclosing));
     let running: Promise<void> | undefined;
-    const begin = async (tx: unknown, send: SendStatement) => {
+    const begin = async (tx: unknown, send: SendStatement, client?: PgClient) => {
       wait.end();
-      running = body(tx, send, loan);
+      running = body({ tx, send, client, loan });
       await running;
     };
     try {
       await wait.limit(Promise.try(run, begin, loan.admit));
-    } finally {
+    } catch (error) {
       await running;
+      throw this.#isChecked ? explainCommit(error, this.#rows[0].lock) : error;
     }
     if (!running) throw failure("invalid", "the adapter has returned without calling its body; await the transaction");
+    await running;
   }
 
   /** A script has no parameters, and hex digits are safe with every driver and setting. */
@@ -249,6 +286,10 @@ export class FencedCall {
     const text = `pg_catalog.convert_from(pg_catalog.decode('${Buffer.from(argument).toString("hex")}', 'hex'), 'UTF8')`;
     return template.replace("$1", text).replace("{schema}", () => (schema ? `"${schema.replaceAll('"', '""')}".` : ""));
   }
+}
+
+function textOf(rows: readonly unknown[]): string {
+  return String(firstRow(rows)[0]);
 }
 
 /** Releases the locks, and returns the loss if there was one. */

@@ -22,6 +22,7 @@ export class HeldLease {
   /** What the work gets. */
   readonly held: Several;
   readonly confirm: () => Promise<void>;
+  readonly lossSignal: AbortSignal;
   readonly #turns = new Turns<object>();
   /** Knows the running work on any database, while `#nestingOn` tells the databases apart. */
   readonly #nesting = new NestingCheck();
@@ -74,6 +75,7 @@ export class HeldLease {
       [Symbol.asyncDispose]: release,
     };
     this.confirm = () => lease.confirm();
+    this.lossSignal = isSeveral ? lease.signal : lease.lossSignal();
     FENCED_HOLDINGS.add(this.held);
   }
 

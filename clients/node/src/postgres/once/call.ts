@@ -9,9 +9,12 @@ import { warnNotKept } from "../../lease/stored-result.js";
 import { throwWithHttpStatus, throwWithoutHttpStatus } from "../../once/http-status.js";
 import { toSpan } from "../../options.js";
 import { Stopwatch } from "../../runtime/stopwatch.js";
+import type { EnclosingWork } from "../../work/enclosing-work.js";
+import { refuseStatementOfOnce } from "../../work/once-inside.js";
 import { finished, refuseFunction } from "../../work/unfinished.js";
 import type { Work } from "../../work/work.js";
 import { firstRow, type LockTarget, outsideTransaction } from "../adapters/adapter.js";
+import { testGuard } from "../adapters/guard-test.js";
 import { lockTargetOf } from "../adapters/libraries.js";
 import { Loan } from "../adapters/loan.js";
 import { findServerError } from "../server-errors.js";
@@ -161,11 +164,19 @@ export class OnceCall {
   }
 
   /** `Promise.all` rejects while its other steps go on, and what they send after our rollback would be committed. */
-  async #runWork(tx: unknown, { lend }: LockTarget, savepoint: Savepoint, enclose: Enclose): Promise<unknown> {
+  async #runWork(tx: unknown, { lend, library }: LockTarget, savepoint: Savepoint, enclose: Enclose): Promise<unknown> {
     this.#hasWorkBegun = true;
-    const loan = new Loan("the caller of transactionOnce", () => this.#refuseAfterEnd(savepoint));
-    const use = (lent: unknown) =>
-      loan.run(() => enclose(async () => refuseFunction(await finished(await this.#work(lent)))));
+    let enclosing: EnclosingWork | undefined;
+    const loan = new Loan("the caller of transactionOnce", () => {
+      this.#refuseAfterEnd(savepoint);
+      if (enclosing) refuseStatementOfOnce(enclosing);
+    });
+    const work = async (lent: unknown, own: EnclosingWork) => {
+      enclosing = own;
+      if (lend) await testGuard("transactionOnce", library, lent, loan);
+      return refuseFunction(await finished(await this.#work(lent)));
+    };
+    const use = (lent: unknown) => loan.run(() => enclose((own) => work(lent, own)));
     return await (lend ? lend(loan.admit, use) : use(tx));
   }
 

@@ -10,7 +10,7 @@ import { firstRow, type LockTarget, outsideTransaction } from "../adapters/adapt
 import { LOCK_TRY } from "../sql.js";
 
 /** Runs the work of the call that has the turn. */
-export type Enclose = (work: () => Promise<unknown>) => Promise<unknown>;
+export type Enclose = (work: (enclosing: EnclosingWork) => Promise<unknown>) => Promise<unknown>;
 
 /** A test that fakes the timers later does not replace this one. */
 const realImmediate = setImmediate;
@@ -36,7 +36,7 @@ export async function inTurn<T>(
 
   const enclose: Enclose = (work) => {
     const enclosing = new EnclosingWork("transactionOnce", transaction);
-    return enclosing.run(work).finally(() => TURNS.take(enclosing, async (inner) => await inner));
+    return enclosing.run(() => work(enclosing)).finally(() => TURNS.take(enclosing, async (inner) => await inner));
   };
   return await TURNS.take(outer.find((work) => work.isRunning) ?? transaction, async (earlier) => {
     if (earlier) {

@@ -7,15 +7,16 @@ import { dirname, resolve } from "node:path";
 import { describe, it, type TestContext } from "node:test";
 import { Migrator as MikroMigrator } from "@mikro-orm/migrations";
 import { defineEntity, MikroORM, p } from "@mikro-orm/postgresql";
-import { createOnceTable, migrate, transactionOnce } from "fencepost";
+import { createOnceTable, fenceTable, migrate, transactionOnce, unfenceTable } from "fencepost";
 import knex from "knex";
 import { Kysely, PostgresDialect, sql } from "kysely";
 import { type Migration, Migrator } from "kysely/migration";
 import { DataTypes, Sequelize } from "sequelize";
 import { keepFencepost } from "../drivers/schema-tool-MikroORM.js";
 import { up } from "../drivers/schema-tool-Sequelize.js";
-import { inTransaction, poolOf, withUserFirst } from "./libraries.js";
-import { run, Servers } from "./servers.js";
+import { connect, inTransaction, LIBRARY_NAMES, poolOf, withUserFirst } from "./libraries.js";
+import { eventually, run, Servers } from "./servers.js";
+import { warningsOf } from "./shop.js";
 
 const SLOW = { skip: !process.env.ALL_CLIENT_TESTS && "needs scripts/testing/test-clients --all" };
 const TABLE_SQL = readFileSync("once-table.sql", "utf8");
@@ -78,6 +79,80 @@ describe("the manual's schema tools", { concurrency: 2, timeout: 900_000 }, () =
       assert.deepEqual([exposed.has("orders"), exposed.has("fencepost_requests")], [true, false]);
     });
   }
+});
+
+describe("fenceTable inside a migration", { timeout: 900_000 }, () => {
+  const CREATE = "CREATE TABLE orders (id int PRIMARY KEY, total int); INSERT INTO orders VALUES (1, 0)";
+  const WRITE = "INSERT INTO orders VALUES (2, 0)";
+
+  it("recipe: TypeORM's migration:run creates a strict table on a fresh database", async (test) => {
+    const { url } = await new Servers(test).postgres();
+    const project = new Project(test, withUserFirst(url));
+    project.copyRecipe("strict", "migrations/orders.ts");
+    project.write(
+      "source.js",
+      `import { DataSource } from "typeorm";
+      export default new DataSource({ type: "postgres", url: process.env.DATABASE_URL, migrations: ["migrations/*"] });`,
+    );
+    const pool = poolOf(url, { max: 1 });
+    await project.run("typeorm migration:run --dataSource source.js");
+    await assert.rejects(pool.query(WRITE), { code: "FP010" });
+    await project.run("typeorm migration:revert --dataSource source.js");
+    await pool.query(CREATE);
+  });
+
+  it("node: the migrations of Knex and Kysely fence a table that they have just written", async (test) => {
+    const { url } = await new Servers(test).postgres();
+    const pool = poolOf(url, { max: 1 });
+    const fence = (db: Parameters<typeof fenceTable>[0]) => fenceTable(db, "orders", { lock: "orders/{id}" });
+
+    const db = knex({ client: "pg", connection: url });
+    const migration = { up: (tx: knex.Knex) => tx.raw(CREATE).then(() => fence(tx)), async down() {} };
+    const migrationSource = {
+      getMigrations: async () => [1],
+      getMigrationName: String,
+      getMigration: async () => migration,
+    };
+    await db.migrate.latest({ migrationSource }).finally(() => db.destroy());
+    await assert.rejects(pool.query(WRITE), { code: "FP010" });
+    await unfenceTable(pool, "orders");
+    await pool.query("DROP TABLE orders");
+
+    const up: Migration["up"] = (tx) =>
+      sql
+        .raw(CREATE)
+        .execute(tx)
+        .then(() => fence(tx));
+    const provider = { getMigrations: async () => ({ orders: { up } }) };
+    const migrator = new Migrator({ db: new Kysely({ dialect: new PostgresDialect({ pool }) }), provider });
+    assert.ifError((await migrator.migrateToLatest()).error);
+    await assert.rejects(pool.query(WRITE), { code: "FP010" });
+  });
+
+  it("node: fenceTable joins the transaction of each library, and passes on refusals and warnings", async (test) => {
+    const { url } = await new Servers(test).postgres();
+    const pool = poolOf(url, { max: 1 });
+    await pool.query(CREATE);
+    const failed = new Error("the migration has failed");
+    for (const name of LIBRARY_NAMES) {
+      const { db, send, transaction, lockable } = await connect(test, name, url, { max: 1 });
+      const fence = (tx: unknown) =>
+        send(tx, "UPDATE orders SET total = 1").then(() => fenceTable(lockable(tx), "orders"));
+      await assert.rejects(
+        transaction((tx) => fence(tx).then(() => Promise.reject(failed))),
+        failed,
+      );
+      await transaction(fence);
+      await assert.rejects(pool.query(WRITE), { code: "FP010" }, name);
+      await unfenceTable(db, "orders");
+      await assert.rejects(fenceTable(db, "nowhere"), { code: "invalid", message: /nowhere.*check its name/ }, name);
+    }
+
+    const warnings = warningsOf(test);
+    await pool.query("CREATE TABLE late (id int PRIMARY KEY DEFERRABLE)");
+    await inTransaction(pool, (tx) => fenceTable(tx, "late"));
+    await eventually(() => warnings.some((warning) => warning.includes("DEFERRABLE")));
+  });
 });
 
 /** A user's project, in a folder from which it finds the tests' packages. */

@@ -1,11 +1,15 @@
 // Changes a database's schema by running the program's own subcommands. No service does this, because the owner of the
-// tables is often another role than the application's, and a fenced table need not be in the store.
+// tables is often another role than the application's, and a fenced table need not be in the store. Inside a migration, the
+// program only prints its SQL, since a second connection would neither see the migration's tables nor get their locks.
 
 import { execFile } from "node:child_process";
 import { failure, messageOf, warn } from "../errors.js";
 import { settingsOf } from "../options.js";
 import { PROBLEMS } from "../service/private-service.js";
 import { packagedProgram } from "../service/program.js";
+import type { Database, OpenTransaction } from "./adapters/libraries.js";
+import { changeSchema } from "./migration.js";
+import { findServerError } from "./server-errors.js";
 
 /** The options of `migrate`. */
 export interface MigrateOptions {
@@ -31,6 +35,8 @@ export interface FenceTableOptions extends TableOptions {
 
 /** How the program refuses a store without tables. Only it knows all schemes and their other spellings. */
 const WITHOUT_TABLES = "store does not need this subcommand";
+/** With `--print`, the program doesn't connect, and the URL only selects the dialect. */
+const ANY_POSTGRES = "postgres://localhost/unused";
 const WARNING = /^(WARN (warning: )?|warning: )/;
 
 /**
@@ -50,31 +56,69 @@ export async function migrate(store: string, options: MigrateOptions = {}): Prom
  * Makes a table of PostgreSQL or MySQL strict: it gets a fence column, and from then on rejects every write with a stale
  * fence or with none. In a live system, change all its writers to `fenced` first.
  *
- * `database` is the URL of the table's database, with a role that owns the table, and `table` is `TABLE` or
- * `SCHEMA.TABLE`. Repeat the call after each migration and each upgrade of Fencepost. It neither changes nor locks a
- * table that is up to date.
+ * On PostgreSQL, `database` can be your migration's own transaction, or your library's main object. Otherwise it is the URL
+ * of the table's database. Either way, the role must own the table. `table` is `TABLE` or `SCHEMA.TABLE`.
+ *
+ * Repeat the call after each change of the table and each upgrade of Fencepost. It neither changes nor locks a table that
+ * is up to date.
  */
-export async function fenceTable(database: string, table: string, options: FenceTableOptions = {}): Promise<void> {
+export async function fenceTable(
+  database: string | Database | OpenTransaction,
+  table: string,
+  options: FenceTableOptions = {},
+): Promise<void> {
   const { program, column = "fence", lock } = settingsOf("fenceTable", options, ["lock", "column", "program"]);
   const flags = lock === undefined ? [] : [lock === false ? "--no-lock" : `--lock=${lock}`];
-  await run(program, urlOf("fenceTable", database), tableArguments(table, column, flags));
+  await changeTable("fenceTable", database, program, table, [`--column=${column}`, ...flags]);
 }
 
 /**
  * Undoes `fenceTable`, as you must before you drop or rename the table, or change its key. The fence column stays, but
  * the table accepts stale writes until you fence it again.
  */
-export async function unfenceTable(database: string, table: string, options: TableOptions = {}): Promise<void> {
+export async function unfenceTable(
+  database: string | Database | OpenTransaction,
+  table: string,
+  options: TableOptions = {},
+): Promise<void> {
   const { program, column = "fence" } = settingsOf("unfenceTable", options, ["column", "program"]);
-  await run(program, urlOf("unfenceTable", database), tableArguments(table, column, ["--remove"]));
+  await changeTable("unfenceTable", database, program, table, [`--column=${column}`, "--remove"]);
 }
 
-function tableArguments(table: string, column: string, flags: string[]): string[] {
+async function changeTable(
+  call: string,
+  database: unknown,
+  program: string | undefined,
+  table: string,
+  flags: string[],
+): Promise<void> {
   if (typeof table !== "string") throw failure("invalid", 'name the table by a string, such as "orders"');
-  return ["fence-table", "--strict", `--column=${column}`, ...flags, "--", table];
+  const command = ["fence-table", "--strict", ...flags];
+  if (Object(database) !== database) return void (await run(program, urlOf(call, database), [...command, "--", table]));
+
+  const statement = await run(program, ANY_POSTGRES, [...command, "--print", "--", table]);
+  try {
+    await changeSchema(database, call, async (send, client) => {
+      client?.on("notice", repeatWarning);
+      await send(statement).finally(() => client?.off("notice", repeatWarning));
+    });
+  } catch (error) {
+    const refusal = findServerError(error, "42P16");
+    if (!refusal) throw error;
+    throw failure(
+      "invalid",
+      `${call} has failed: ${[refusal.message, refusal.hint].filter(Boolean).join("; ")}`,
+      error,
+    );
+  }
 }
 
-function urlOf(call: string, url: string): string {
+/** The SQLSTATEs of warnings begin with 01. */
+function repeatWarning({ code, message }: { code?: string; message: string }): void {
+  if (code?.startsWith("01")) warn(message);
+}
+
+function urlOf(call: string, url: unknown): string {
   // An unset variable must not select the default store, which may be another database.
   if (typeof url !== "string" || /^$|^https?:|\0/.test(url)) {
     throw failure(
@@ -85,15 +129,16 @@ function urlOf(call: string, url: string): string {
   return url === "default" ? (process.env.FENCEPOST_STORE ?? url) : url;
 }
 
-function run(program: string | undefined, url: string, args: string[]): Promise<void> {
+/** Returns what the program prints. */
+function run(program: string | undefined, url: string, args: string[]): Promise<string> {
   // Other users can read the arguments of a process, but not its environment.
   const env = { ...process.env, FENCEPOST_STORE: url };
   return new Promise((resolve, reject) => {
-    execFile(/* turbopackIgnore: true */ program ?? packagedProgram(), args, { env }, (error, _, log) => {
+    execFile(/* turbopackIgnore: true */ program ?? packagedProgram(), args, { env }, (error, output, log) => {
       const lines = log.split("\n").map((line) => line.trim().replace(/^fencepost: /, ""));
       if (!error) {
         for (const line of lines.filter((each) => WARNING.test(each))) warn(line.replace(WARNING, ""));
-        return resolve();
+        return resolve(output);
       }
       const reason = lines.filter((line) => line && !WARNING.test(line)).join("; ") || messageOf(error);
       const code = typeof error.code === "number" ? (PROBLEMS.get(error.code) ?? "store") : "unreachable";

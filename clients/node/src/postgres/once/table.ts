@@ -1,9 +1,10 @@
 // The table in which `transactionOnce` keeps its keys.
 
-import { type FencepostError, failure, hasCode, warn } from "../../errors.js";
+import { type FencepostError, failure, warn } from "../../errors.js";
 import { settingsOf } from "../../options.js";
-import { firstRow, type SendStatement } from "../adapters/adapter.js";
-import { adapterOf, type Database, lockTargetOf, type OpenTransaction } from "../adapters/libraries.js";
+import { firstRow } from "../adapters/adapter.js";
+import type { Database, OpenTransaction } from "../adapters/libraries.js";
+import { changeSchema } from "../migration.js";
 import { ONCE_CREATE, ONCE_MISSING_INDEX } from "../sql.js";
 
 /** The options of `createOnceTable`. */
@@ -23,21 +24,11 @@ const TABLE = /^([\w-]{1,63}\.)?[\w-]{1,63}$/;
  */
 export async function createOnceTable(db: Database | OpenTransaction, options: OnceTableOptions = {}): Promise<void> {
   const table = quotedTable(settingsOf("createOnceTable", options, ["table"]));
-  const create = async (send: SendStatement) => {
+  await changeSchema(db, "createOnceTable", async (send) => {
     await send(ONCE_CREATE.replaceAll("{table}", table));
     const [warning] = firstRow(await send(ONCE_MISSING_INDEX.replaceAll("{table}", table)));
     if (warning) warn(String(warning));
-  };
-  try {
-    await adapterOf(db, "createOnceTable").runTransaction(
-      (_, send) => create(send),
-      () => {},
-    );
-  } catch (error) {
-    // `migrate` and `fenceTable` take a URL, so whoever passes one here has no transaction in mind.
-    if (!hasCode(error, "invalid") || typeof db === "string") throw error;
-    await create((await lockTargetOf(db, "createOnceTable")).send);
-  }
+  });
 }
 
 export function quotedTable({ table = DEFAULT_TABLE }: OnceTableOptions): string {

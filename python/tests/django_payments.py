@@ -1,16 +1,18 @@
-"""The manual's payment view for Django and some async views, on PostgreSQL with a pool of two connections."""
+"""The manual's view of an order for Django and some async views, on PostgreSQL with a pool of two connections."""
 
 import asyncio
+import math
 import os
 import re
+import uuid
 from types import SimpleNamespace
 from typing import Any
 from urllib.parse import quote, urlsplit
 
 import django
-import provider
 from asgiref.sync import sync_to_async
 from conftest import recipe, run
+from django import forms
 from django.conf import settings
 from django.contrib.auth.decorators import login_required
 from django.core.asgi import get_asgi_application
@@ -43,26 +45,49 @@ class Payment(models.Model):  # type: ignore[misc]
         app_label = "shop"
         db_table = "payments"
 
-    def save(self, **options: Any) -> None:
-        super().save(**options)
-        transaction.on_commit(provider.crash_if_due)
-
 
 def sync_only(get_response: Any) -> Any:
     return lambda request: get_response(request)
 
 
+class Order(models.Model):  # type: ignore[misc]
+    id = models.UUIDField(primary_key=True, default=uuid.uuid4)
+    account = models.TextField()
+    item = models.TextField()
+    amount = models.IntegerField()
+
+    class Meta:
+        app_label = "shop"
+        db_table = "placed_orders"
+
+
+class OrderForm(forms.Form):  # type: ignore[misc]
+    item = forms.ChoiceField(choices=[("tea", "Tea"), ("cake", "Cake")])
+
+
+def charge(key: str) -> str:
+    """Notes each call in the file `charges` of the working directory."""
+    with open("charges", "a") as charges:
+        print(key, file=charges)
+    return key
+
+
+def settle(order_id: uuid.UUID) -> str:
+    assert not connection.in_atomic_block, "the order is not committed"
+    charge(str(order_id))
+    return "paid"
+
+
 NAMES = {"HttpResponse": HttpResponse, "JsonResponse": JsonResponse, "login_required": login_required, "re": re}
-NAMES |= {"Payment": Payment, "fencepost": fencepost, "quote": quote, "transaction": transaction}
-NAMES |= {"transaction_once": transaction_once}
+NAMES |= {"Order": Order, "OrderForm": OrderForm, "fencepost": fencepost, "quote": quote, "transaction": transaction}
+NAMES |= {"transaction_once": transaction_once, "math": math, "STATUSES": {"paid": 200}}
+place_order = run(recipe("With Django", "guides/payments.md"), settle=settle, price_of=len, **NAMES)["place_order"]
 locks = fencepost.open(lazy=True)
-pay = run(recipe("Charge once in a Django view"), locks=locks, charge=provider.charge, **NAMES)["pay"]
 
 
 def logged_in(request: Any) -> Any:
-    Payment.objects.exists()  # as for a session, the request takes a connection
     request.user = SimpleNamespace(pk=request.headers["User"], is_authenticated=True)
-    return pay(request)
+    return place_order(request)
 
 
 async def shielded(request: Any) -> Any:
@@ -73,7 +98,7 @@ async def shielded(request: Any) -> Any:
     step = Payment.objects.aexists if body == b"queries" else lambda: asyncio.sleep(0.005)
 
     async def work() -> str:
-        receipt = provider.charge(None, body, key)
+        receipt = charge(key)
         while not (view.done() or view.cancelling()):
             await step()
         for _ in range(10):
@@ -137,7 +162,7 @@ async def result_of_second(request: Any) -> Any:
 
 
 urlpatterns = [
-    path("payments", logged_in),
+    path("orders", logged_in),
     path("shielded", shielded),
     path("impatient", impatient),
     path("leave-two", leave_two),

@@ -1,42 +1,18 @@
-"""The manual's payment endpoint for FastAPI, and its table. PYTEST_DONT_REWRITE"""
+"""A FastAPI endpoint whose work of `once` has an outside effect and then writes a row. PYTEST_DONT_REWRITE"""
 
-import asyncio
 import contextlib
-import os
-import re
-from collections.abc import Iterator
-from types import SimpleNamespace
-from typing import Annotated, Any
-from urllib.parse import quote
+from collections.abc import AsyncIterator, Iterator
+from typing import Any
 
 import fastapi
-import provider
 import pytest
 import sqlalchemy as sa
-from conftest import Servers, recipe, run
-from fastapi.responses import StreamingResponse
+from conftest import Servers
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import async_sessionmaker, create_async_engine
 
 import fencepost
 from fencepost.sqlalchemy import create_once_table, transaction_once_async
-
-
-def current_user(user: Annotated[str, fastapi.Header()] = "1") -> SimpleNamespace:
-    return SimpleNamespace(id=user)
-
-
-NAMES = {
-    **vars(fastapi),
-    "Annotated": Annotated,
-    "CurrentUser": Annotated[Any, fastapi.Depends(current_user)],
-    "StreamingResponse": StreamingResponse,
-    "contextlib": contextlib,
-    "fencepost": fencepost,
-    "transaction_once_async": transaction_once_async,
-    "quote": quote,
-    "re": re,
-}
 
 
 class Base(orm.DeclarativeBase):
@@ -66,15 +42,31 @@ def payments(database: sa.Engine) -> Any:
         return connection.scalar(sa.select(sa.func.count(Payment.id)))
 
 
-def site(program: str, locks: fencepost.Locks, database: sa.URL, charge: Any) -> Any:
+def site(locks: fencepost.Locks, database: sa.URL, charge: Any, **options: Any) -> fastapi.FastAPI:
     engine = create_async_engine(database.set(drivername="postgresql+asyncpg"))
-    names = {"engine": engine, "new_session": async_sessionmaker(engine), "Payment": Payment}
-    return run(program, locks=locks, charge=charge, **names, **NAMES)["app"]
 
+    @contextlib.asynccontextmanager
+    async def lifespan(_app: fastapi.FastAPI) -> AsyncIterator[None]:
+        yield
+        await locks.aio.close()
+        await engine.dispose()
 
-def app() -> Any:
-    async def charge(user: object, body: bytes, idempotency_key: str) -> str:
-        return await asyncio.to_thread(provider.charge, user, body, idempotency_key)
+    app = fastapi.FastAPI(lifespan=lifespan)
 
-    sa.event.listen(orm.Session, "after_commit", lambda _: provider.crash_if_due())
-    return site(recipe("Charge once"), fencepost.open(lazy=True), sa.make_url(os.environ["DATABASE"]), charge)
+    @app.post("/payments")
+    async def pay(request: fastapi.Request) -> Any:
+        key = f"payment/{request.headers['Idempotency-Key']}"
+
+        async def work() -> Any:
+            receipt = await charge(key)
+
+            async def record() -> Any:
+                session.add(Payment(receipt=receipt))
+                return receipt
+
+            async with async_sessionmaker(engine).begin() as session:
+                return await transaction_once_async(session, key, record, wait=10)
+
+        return await locks.aio.once(key, work, wait=10, **options)
+
+    return app

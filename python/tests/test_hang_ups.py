@@ -1,4 +1,4 @@
-"""The recipes for FastAPI, in a real server whose clients hang up."""
+"""`once` and the recipe for a stream, in FastAPI and a real server whose clients hang up."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ import fastapi
 import pytest
 import sqlalchemy as sa
 from conftest import recipe, run
-from fastapi_payments import NAMES, payments, site
+from fastapi.responses import StreamingResponse
+from fastapi_payments import payments, site
 from web import request, serving
 
 import fencepost
@@ -22,14 +23,14 @@ pytest_plugins = ["fastapi_payments"]
 class Shop:
     """Runs a program of payments. It cancels a handler whose client hangs up, as Django and Quart do."""
 
-    def __init__(self, program: str, locks: fencepost.Locks, database: sa.Engine) -> None:
-        self.app = site(program, locks, database.url, self.charge)
+    def __init__(self, locks: fencepost.Locks, database: sa.Engine, **options: bool) -> None:
+        self.app = site(locks, database.url, self.charge, **options)
         self.charges: list[str] = []
         self.provider_replies = asyncio.Event()
         self.has_cancelled = asyncio.Event()
         self.events: asyncio.Queue[str] = asyncio.Queue()
 
-    async def charge(self, user: object, body: bytes, idempotency_key: str) -> str:
+    async def charge(self, idempotency_key: str) -> str:
         self.charges.append(idempotency_key)
         self.events.put_nowait("charged")
         await self.provider_replies.wait()
@@ -60,13 +61,9 @@ class Shop:
         assert await self.events.get() == "cancelled"
 
 
-def payments_with(option: str) -> str:
-    return recipe("Charge once").replace("payload=body", f"payload=body, {option}")
-
-
 def test_a_cancelled_handler_finishes_its_charge(redis_locks: fencepost.Locks, database: sa.Engine) -> None:
     async def main() -> None:
-        shop = Shop(recipe("Charge once"), redis_locks, database)
+        shop = Shop(redis_locks, database)
         async with serving(shop) as port:
             async with request(port, "POST /payments", 7):
                 assert await shop.events.get() == "charged"
@@ -74,18 +71,18 @@ def test_a_cancelled_handler_finishes_its_charge(redis_locks: fencepost.Locks, d
             shop.provider_replies.set()
             assert await shop.events.get() == "cancelled"
             async with request(port, "POST /payments", 7) as retry:
-                assert (await retry.read()).endswith(b'"payment/1/7"')
+                assert (await retry.read()).endswith(b'"payment/7"')
         assert len(shop.charges) == payments(database) == 1
 
     asyncio.run(asyncio.wait_for(main(), 120))
 
 
-@pytest.mark.parametrize(("option", "charges"), [("shield=True", 100), ("shield=False", 200)])
+@pytest.mark.parametrize(("shield", "charges"), [(True, 100), (False, 200)])
 def test_100_clients_give_up_and_retry(
-    redis_locks: fencepost.Locks, database: sa.Engine, option: str, charges: int
+    redis_locks: fencepost.Locks, database: sa.Engine, shield: bool, charges: int
 ) -> None:
     async def main() -> None:
-        shop = Shop(payments_with(option), redis_locks, database)
+        shop = Shop(redis_locks, database, shield=shield)
         async with serving(shop) as port, AsyncExitStack() as clients:
             retries = []
             for key in range(100):
@@ -95,7 +92,7 @@ def test_100_clients_give_up_and_retry(
 
             shop.provider_replies.set()
             for key, retry in enumerate(retries):
-                assert (await retry.read()).endswith(f'"payment/1/{key}"'.encode())
+                assert (await retry.read()).endswith(f'"payment/{key}"'.encode())
         assert len(shop.charges) == charges
         assert payments(database) == 100
 
@@ -106,12 +103,12 @@ def test_a_shutdown_waits_for_the_charge(
     redis_locks: fencepost.Locks, redis_url: str, namespace: str, database: sa.Engine
 ) -> None:
     async def main() -> None:
-        shop = Shop(payments_with("shield=True"), fencepost.open(redis_url, namespace=namespace), database)
+        shop = Shop(fencepost.open(redis_url, namespace=namespace), database, shield=True)
         async with serving(shop) as port:
             await shop.give_up(port, 7)
 
     asyncio.run(asyncio.wait_for(main(), 120))
-    assert redis_locks.once("payment/1/7", lambda: "charged again") == "payment/1/7"
+    assert redis_locks.once("payment/7", lambda: "charged again") == "payment/7"
     assert payments(database) == 1
 
 
@@ -119,7 +116,8 @@ def test_a_stream_holds_its_lock_until_the_client_hangs_up(redis_locks: fencepos
     app = fastapi.FastAPI()
     chunks = itertools.repeat("word " * 1000)
     program = recipe("Stream a response under a lock").replace("wait=30", "wait=0")
-    run(program, app=app, locks=redis_locks, chunks=lambda _: chunks, **NAMES)
+    names = {**vars(fastapi), "StreamingResponse": StreamingResponse, "fencepost": fencepost}
+    run(program, app=app, locks=redis_locks, chunks=lambda _: chunks, **names)
 
     async def main() -> None:
         async with serving(app) as port:

@@ -1,11 +1,14 @@
-"""The Python examples of the manual that run in a process of their own."""
+"""The Python examples of the manual that need no server."""
 
 from __future__ import annotations
 
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from conftest import examples, python, recipe
+from conftest import examples, python, recipe, run
+
+import fencepost
 
 PRIMITIVES = dict(examples("reference/primitives.md"))
 
@@ -46,3 +49,21 @@ with fencepost.testing.MemoryStore() as store:
     result = python(program)
     assert result.stdout.split() == ["1", "lost", "1"]
     assert "LockWarning" not in result.stderr
+
+
+def test_the_example_of_once_sends_one_mail_for_each_account_and_key() -> None:
+    def invite(account: int, address: str) -> object:
+        names = {"account": SimpleNamespace(id=account), "sent_key": "1", "address": address}
+        return run(recipe("Do work once for each key"), locks=locks, send_invitation=send, **names)["message_id"]
+
+    def send(address: str, idempotency_key: str) -> int:
+        keys.append(idempotency_key)
+        return len(keys)
+
+    keys: list[str] = []
+    locks = fencepost.open("memory:invitations")
+    assert [invite(1, "ann"), invite(1, "ann"), invite(2, "ann")] == [1, 1, 2]
+    assert keys == ["invitation/1/1", "invitation/2/1"]
+    with pytest.raises(fencepost.Invalid):
+        invite(1, "bob")
+    locks.close()

@@ -1,10 +1,9 @@
-"""The manual's payment recipes for Django and FastAPI, each in a server process of its own."""
+"""The manual's view of an order, and views whose clients hang up, in a Django server with a process of its own."""
 
 from __future__ import annotations
 
 import contextlib
 import os
-import signal
 import socket
 import subprocess
 import sys
@@ -13,9 +12,11 @@ from http.client import HTTPConnection
 from pathlib import Path
 from typing import Any
 
+import httpx2
 import pytest
 import sqlalchemy as sa
-from conftest import Server, until
+from conftest import until
+from django.middleware import csrf
 from fastapi_payments import payments
 
 pytest_plugins = ["fastapi_payments"]
@@ -34,20 +35,20 @@ class Site:
         }
         (folder / "charges").touch()
 
-    def start(self, framework: str, **variables: str) -> None:
+    def start(self, **variables: str) -> None:
         descriptor = self.listener.fileno()
         words = [sys.executable, "-m", "uvicorn", "--fd", str(descriptor), "--app-dir", str(Path(__file__).parent)]
-        words += ["--factory", f"{framework}_payments:app"]
+        words += ["--factory", "django_payments:app"]
         settings = {**self.variables, **variables}
         self.processes.append(subprocess.Popen(words, cwd=self.folder, env=settings, pass_fds=[descriptor]))
 
-    def send(self, key: str | None, body: str = "", user: str = "1", path: str = "/payments") -> Any:
+    def send(self, key: str, body: str, path: str) -> Any:
         client = HTTPConnection("127.0.0.1", self.listener.getsockname()[1], timeout=60)
-        client.request("POST", path, body, {"User": user, **({} if key is None else {"Idempotency-Key": key})})
+        client.request("POST", path, body, {"Idempotency-Key": key})
         return contextlib.closing(client)
 
-    def pay(self, key: str | None, body: str = "", **options: Any) -> tuple[int, str]:
-        with self.send(key, body, **options) as client:
+    def pay(self, key: str, body: str = "", *, path: str) -> tuple[int, str]:
+        with self.send(key, body, path) as client:
             response = client.getresponse()
             return response.status, response.read().decode()
 
@@ -65,46 +66,31 @@ def site(tmp_path: Path, database: sa.Engine) -> Iterator[Site]:
             process.wait()
 
 
-@pytest.mark.parametrize("framework", ["django", "fastapi"])
-def test_each_customer_pays_once_and_every_retry_is_answered(site: Site, database: sa.Engine, framework: str) -> None:
-    site.start(framework)
-    first, second = site.pay("order-1", "pro"), site.pay("order-1", "pro", user="2")
-    assert (first[0], second[0]) == (200, 200)
-    assert first != second
-    assert site.pay("order-1", "pro") == first
-    assert site.pay("order-1", "basic")[0] == 422
-    assert {site.pay(key)[0] for key in (None, "", "x" * 600, "a\tb")} == {400}
-    assert site.pay("2/3") != site.pay("3", user="1/2")
-    assert len(site.charges()) == payments(database) == 4
+def test_the_manuals_view_takes_a_form_and_marks_a_replay(site: Site, database: sa.Engine) -> None:
+    def order(key: str, item: str = "tea", user: str = "1") -> tuple[int, str, str | None]:
+        # As in a browser, each attempt has another boundary, and another mask on its CSRF token.
+        fields = {"item": (None, item), "csrfmiddlewaretoken": (None, csrf._mask_cipher_secret(secret))}
+        headers = {"User": user, "Idempotency-Key": key, "Cookie": f"csrftoken={secret}"}
+        url = f"http://127.0.0.1:{site.listener.getsockname()[1]}/orders"
+        response = httpx2.post(url, files=fields, headers=headers, timeout=60, trust_env=False)
+        return response.status_code, response.text, response.headers.get("Idempotent-Replayed")
 
-    (site.folder / "crash").touch()  # after the commit, before the result is stored
-    with site.send("order-2"):
-        assert site.processes[0].wait(60) == -signal.SIGKILL
-    store = Server("redis")  # it knows no result
-    try:
-        site.start(framework, FENCEPOST_STORE=store.url)
-        assert site.pay("order-2")[0] == 200
-        assert site.pay("order-1", "pro") == first
-    finally:
-        store.end()
-    assert len(set(site.charges())) == payments(database) == 5
+    secret = "s" * csrf.CSRF_SECRET_LENGTH
+    with database.begin() as connection:
+        connection.exec_driver_sql("CREATE TABLE placed_orders (id uuid, account text, item text, amount int)")
+    site.start(MIDDLEWARE="django.middleware.csrf.CsrfViewMiddleware")
 
-
-@pytest.mark.parametrize("framework", ["django", "fastapi"])
-def test_a_charge_outlasts_its_client_and_the_server_waits_for_it(
-    site: Site, database: sa.Engine, framework: str
-) -> None:
-    def hang_up(key: str) -> None:
-        with site.send(key, "slow"):
-            until(lambda: f"payment/1/{key}" in site.charges())
-
-    site.start(framework)
-    hang_up("retried")
-    assert site.pay("retried", "slow")[0] == 200
-    hang_up("abandoned")
-    site.processes[0].terminate()
-    site.processes[0].wait(60)
-    assert len(site.charges()) == payments(database) == 2
+    status, body, replayed = order("1")
+    assert (status, replayed) == (200, None)
+    assert order("1") == (200, body, "true")
+    assert order("1", "cake")[0] == 422
+    assert {order(key)[0] for key in ("", "x" * 600, "a b")} == {order("2", "rum")[0]} == {400}
+    assert len({body, order("1", user="2")[1], order("2/3")[1], order("3", user="1/2")[1]}) == 4
+    with database.begin() as connection:
+        placed = connection.exec_driver_sql("SELECT id::text FROM placed_orders").scalars().all()
+        connection.exec_driver_sql("DROP TABLE placed_orders")
+    assert sorted(placed) == sorted(set(site.charges()))
+    assert len(placed) == 4
 
 
 @pytest.mark.parametrize("middleware", ["", "django_payments.sync_only"])
@@ -115,7 +101,7 @@ def test_hang_ups_cost_django_no_charge_and_no_connection(site: Site, database: 
         until(lambda: site.pay(key, body, path="/shielded")[0] != 409)
         assert site.pay(key, body, path="/shielded") == (200, key)
 
-    site.start("django", MIDDLEWARE=middleware)
+    site.start(MIDDLEWARE=middleware)
     for key, body in enumerate(["sleeps"] * 4 + ["queries"] * 6):
         hang_up_and_retry(str(key), body)
     assert len(site.charges()) == payments(database) == 10

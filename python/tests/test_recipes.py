@@ -35,7 +35,7 @@ def note(what):
     with open({str(tmp_path / "notes")!r}, "a") as notes:
         print(what, file=notes)
 
-def pay(order, idempotency_key):
+def send(order, idempotency_key):
     note(order)
     if order == 13 and not os.path.exists("killed"):
         open("killed", "w").close()
@@ -62,15 +62,15 @@ def remove_old_carts():
             [*words, "--without-gossip", "--without-mingle"], cwd=tmp_path, stdout=log, stderr=log
         )
     try:
-        charges = [shop.charge.delay(42) for _ in range(6)]
+        mails = [shop.mail_invoice.delay(42) for _ in range(6)]
         cleanups = [shop.cleanup.delay() for _ in range(6)]
-        first = charges[0].get(timeout=30)
-        assert [charge.get(timeout=30) for charge in charges] == [first] * 6
+        first = mails[0].get(timeout=30)
+        assert [mail.get(timeout=30) for mail in mails] == [first] * 6
         assert [cleanup.get(timeout=30) for cleanup in cleanups] == [None] * 6
         assert sorted((tmp_path / "notes").read_text().split()) == ["42", "carts"]
         assert first["by"] != worker.pid
-        troubled = [shop.charge.delay(order) for order in (7, 13)]
-        assert [charge.get(timeout=60)["order"] for charge in troubled] == [7, 13]
+        troubled = [shop.mail_invoice.delay(order) for order in (7, 13)]
+        assert [mail.get(timeout=60)["order"] for mail in troubled] == [7, 13]
     finally:
         worker.terminate()
         worker.wait()

@@ -1,8 +1,8 @@
 // An application around the recipes of docs/languages/node-nestjs.md, which scripts/testing/test-clients inserts with a
 // tick every second. The argument is a store.
 
-import { type ExecutionContext, Inject, Module } from "@nestjs/common";
-import { NestFactory } from "@nestjs/core";
+import { ClassSerializerInterceptor, type ExecutionContext, Inject, Module } from "@nestjs/common";
+import { NestFactory, Reflector } from "@nestjs/core";
 import { TypeOrmModule } from "@nestjs/typeorm";
 import { Exclude } from "class-transformer";
 import { Column, Entity, PrimaryGeneratedColumn, DataSource as Source } from "typeorm";
@@ -51,6 +51,10 @@ function signIn(context: ExecutionContext): boolean {
 process.env.FENCEPOST_STORE = process.argv[2];
 const app = await NestFactory.create(Shop, { logger: ["error"] });
 app.useGlobalGuards({ canActivate: signIn });
-// Like ValidationPipe with `transform`, this makes the payload an instance of a class.
-app.useGlobalPipes({ transform: (value, { type }) => (type === "body" ? Object.assign(new Cart(), value) : value) });
+app.useGlobalInterceptors(new ClassSerializerInterceptor(app.get(Reflector)));
+// Like ValidationPipe with `transform`, this makes JSON an instance of a class. A form stays as multer has parsed it.
+app.useGlobalPipes({
+  transform: (value, { type }) =>
+    type === "body" && value instanceof Object ? Object.assign(new Cart(), value) : value,
+});
 await app.enableShutdownHooks().listen(Number(process.env.PORT), "127.0.0.1");

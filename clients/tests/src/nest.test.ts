@@ -32,6 +32,22 @@ describe("NestJS", { timeout: 300_000 }, () => {
     assert.equal(await count("orders"), 2);
   });
 
+  it("recipe: NestJS takes a form, marks a replay, and neither sends nor stores an excluded field", async (test) => {
+    const { start, count } = await setUp(test, "orders");
+    const shop = await start();
+    const headers = { account: "ann", "Idempotency-Key": "1" };
+    const body = new FormData();
+    body.set("item", "tea");
+
+    for (const replayed of [null, "true"]) {
+      const response = await fetch(`${shop.url}/orders`, { method: "POST", headers, body });
+      assert.deepEqual(await response.json(), { id: 1, account: "ann", item: "tea" });
+      assert.equal(response.headers.get("Idempotent-Replayed"), replayed);
+    }
+    const stored = (field: string) => count(`fencepost_requests WHERE position('${field}' IN result) > 0`);
+    assert.deepEqual([await stored("item"), await stored("margin")], [1, 0]);
+  });
+
   it("recipe: NestJS runs each tick in one instance, through a kill, and finishes a run at SIGTERM", async (test) => {
     const { start, count, closeGate } = await setUp(test, "runs");
     const ended = () => count("runs WHERE step = 'ended'");

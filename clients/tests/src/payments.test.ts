@@ -23,7 +23,7 @@ describe("payments", { timeout: 600_000 }, () => {
     process.env.DATABASE_URL = (await new Servers(test).postgres()).url.replace(/\/\/(.*)\?user=tests/, "//tests@$1");
     const { sql }: { sql: Sql } = await import(pathToFileURL("payments/node-shop/database.ts").href);
     const { consume }: { consume: Consume } = await import(pathToFileURL("payments/node-shop/events.ts").href);
-    test.after(() => sql.end({ timeout: 0 }));
+    await using _pool = { [Symbol.asyncDispose]: () => sql.end({ timeout: 0 }) }; // before the server ends
     await sql`CREATE TABLE balances AS SELECT unnest(ARRAY['ann', 'bob']) AS account, 0 AS total`;
     await createOnceTable(sql);
     const totals = async () => (await sql`SELECT total FROM balances ORDER BY account`).map((row) => row.total);

@@ -63,6 +63,15 @@ has_c_compiler() {
     cc -x c -o /dev/null - <<<'int main(void) { return 0; }' 2>/dev/null
 }
 
+need_node() {
+    PATH=$PATH:$TEST_TOOLS/nodejs/bin
+    hash node npm 2>/dev/null || fail "Node is missing: install version 26 or later, with npm"
+}
+
+need_java() {
+    hash javac jar mvn 2>/dev/null || fail "Maven or a JDK is missing: on Debian, install maven and default-jdk-headless"
+}
+
 need_linters() {
     { cargo fmt --version && cargo clippy --version; } &>/dev/null || fail "rustfmt or clippy is missing: run 'rustup component add rustfmt clippy'"
 }

@@ -1,3 +1,4 @@
+# Arm, macOS and Windows. The code has never been linked on the last two, so a failure here must not hide the result of tests.yml.
 name: Platforms
 
 on:
@@ -17,24 +18,6 @@ defaults:
     shell: bash
 
 jobs:
-  all-tests:
-    name: All tests on Debian
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container:
-      image: rust:1.100-bookworm
-      options: --init --privileged # the tests create namespaces and mounts
-    steps:
-      - uses: actions/checkout@v7
-        with:
-          persist-credentials: false
-      - uses: mamba-org/setup-micromamba@v3
-      - run: git config --global --add safe.directory "$PWD"
-      - run: rustup component add clippy rustfmt
-      - run: rustup target add aarch64-apple-darwin x86_64-pc-windows-msvc
-      - run: .ci/run
-      - run: scripts/testing/test-platforms portable
-
   wheel:
     name: Wheel on ${{ matrix.os }}
     strategy:
@@ -47,6 +30,7 @@ jobs:
       - uses: actions/checkout@v7
         with:
           persist-credentials: false
+      - run: rustup default 1.100
       - uses: actions/setup-python@v7
         with:
           python-version: "3.11"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import subprocess
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -18,9 +19,18 @@ def test_the_example_of_a_primitive_runs_without_warnings(primitive: str) -> Non
     assert python(PRIMITIVES[primitive]).stderr == ""
 
 
-@pytest.mark.parametrize("page", ["../README.md", "languages/python.md"])
-def test_the_first_example_gets_a_fence(tmp_path: Path, page: str) -> None:
-    result = python(examples(page)[0][1].replace("/var/tmp", str(tmp_path)))
+@pytest.mark.parametrize("store", ["directory", "redis"])
+def test_two_copies_of_the_readmes_program_take_turns(tmp_path, store, redis_url):
+    url = f"file:{tmp_path}/locks" if store == "directory" else redis_url
+    (tmp_path / "shop.py").write_text(examples("../README.md")[0][1].replace("file:/var/tmp/shop-locks", url))
+    command = "python shop.py & python shop.py; wait"
+    assert command in (Path(__file__).parents[2] / "README.md").read_text()
+    result = subprocess.run(["sh", "-c", command], cwd=tmp_path, capture_output=True, text=True, timeout=60, check=True)
+    assert result.stdout + result.stderr == "start\nend\nstart\nend\n"
+
+
+def test_the_first_example_gets_a_fence(tmp_path: Path) -> None:
+    result = python(examples("languages/python.md")[0][1].replace("/var/tmp", str(tmp_path)))
     assert result.stdout + result.stderr == "holding orders/42 with fence 1\n"
 
 

@@ -6,7 +6,7 @@ import { execFile } from "node:child_process";
 import { failure, messageOf, warn } from "../errors.js";
 import { settingsOf } from "../options.js";
 import { PROBLEMS } from "../service/private-service.js";
-import { packagedProgram } from "../service/program.js";
+import { findProgram } from "../service/program.js";
 import type { Database, OpenTransaction } from "./adapters/libraries.js";
 import { changeSchema } from "./migration.js";
 import { findServerError } from "./server-errors.js";
@@ -134,7 +134,7 @@ function run(program: string | undefined, url: string, args: string[]): Promise<
   // Other users can read the arguments of a process, but not its environment.
   const env = { ...process.env, FENCEPOST_STORE: url };
   return new Promise((resolve, reject) => {
-    execFile(/* turbopackIgnore: true */ program ?? packagedProgram(), args, { env }, (error, output, log) => {
+    execFile(/* turbopackIgnore: true */ program ?? findProgram(), args, { env }, (error, output, log) => {
       const lines = log.split("\n").map((line) => line.trim().replace(/^fencepost: /, ""));
       if (!error) {
         for (const line of lines.filter((each) => WARNING.test(each))) warn(line.replace(WARNING, ""));

@@ -1,8 +1,34 @@
+import { spawnSync } from "node:child_process";
 import { existsSync } from "node:fs";
 // Webpack rewrites the calls of `createRequire` if it is imported by name.
 import Module from "node:module";
-import { dirname, join, resolve } from "node:path";
+import { delimiter, dirname, isAbsolute, join, resolve } from "node:path";
 import { failure } from "../errors.js";
+
+// scripts/packaging/pack-npm writes the package's version here.
+const VERSION = "0.0.0";
+
+/** Returns the path of the program in this platform's package, or else that of the same release on the PATH. */
+export function findProgram(): string {
+  try {
+    return packagedProgram();
+  } catch (missing) {
+    const folders = process.env.PATH?.split(delimiter).filter(isAbsolute) ?? [];
+    const program = folders.map((folder) => join(/* turbopackIgnore: true */ folder, "fencepost")).find(isOurRelease);
+    if (program === undefined) throw missing;
+    return program;
+  }
+}
+
+/** The package's own command fails this test, since it runs only the program that we have just missed. */
+function isOurRelease(program: string): boolean {
+  if (!existsSync(/* turbopackIgnore: true */ program)) return false;
+  const { stdout } = spawnSync(/* turbopackIgnore: true */ program, ["--version"], {
+    encoding: "utf8",
+    timeout: 10_000,
+  });
+  return stdout === `fencepost ${VERSION}\n`;
+}
 
 /** Returns the path of the program in this platform's package. */
 export function packagedProgram(): string {
@@ -24,7 +50,9 @@ export function packagedProgram(): string {
   }
   const inProject = resolve(`node_modules/fencepost-${process.platform}-${process.arch}/fencepost`);
   if (existsSync(inProject)) return inProject;
-  const advice = "install it beside fencepost, or set the option `program`, or call new Fencepost(url) for a service";
+  const advice =
+    `install it beside fencepost, put fencepost ${VERSION} on the PATH, set the option \`program\`, ` +
+    "or call new Fencepost(url) for a service";
   throw failure(
     "unsupported",
     `the package ${name}, which contains the fencepost program, is missing; ${advice}`,

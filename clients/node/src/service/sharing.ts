@@ -6,7 +6,7 @@ import type { OpenOptions } from "../options.js";
 import { closed } from "../runtime/activities.js";
 import { Meter } from "./meter.js";
 import { PrivateService } from "./private-service.js";
-import { packagedProgram } from "./program.js";
+import { findProgram } from "./program.js";
 import { type AtEnd, checkNetworkPermission, type Service } from "./service.js";
 import { StoreClock } from "./store-clock.js";
 
@@ -43,7 +43,7 @@ export async function privateService(store: string, options: OpenOptions): Promi
   // As in the other languages, the variable comes before the configuration's default.
   const chosen = store === "default" ? (process.env.FENCEPOST_STORE ?? store) : store;
   const variables = { FENCEPOST_STORE: chosen, FENCEPOST_NAMESPACE: namespace ?? process.env.FENCEPOST_NAMESPACE };
-  const settings = { program: program ?? packagedProgram(), variables, cwd: process.cwd(), takeover, metricGroups };
+  const settings = { program: program ?? findProgram(), variables, cwd: process.cwd(), takeover, metricGroups };
   const key = JSON.stringify(settings);
   const services = await sharedServices();
   const entry = services.get(key) ?? {

@@ -17,6 +17,7 @@ from fencepost._sql.drivers import dialect_of, is_async, is_idle, is_psycopg
 from fencepost._sql.fenced_blocks import Block, Leases
 from fencepost._sql.fenced_outcomes import holding
 from fencepost._sql.fenced_overlaps import taking_turn
+from fencepost._sql.fenced_waits import RowWait
 from fencepost._sql.once_steps import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
 from fencepost._sql.once_steps import Options as OnceOptions
 from fencepost._sql.strict_tables import is_mysql, note_error, open_transaction
@@ -151,6 +152,7 @@ def fenced(
     column: str = "fence",
     missing_ok: bool = False,
     setup: Callable[[Any], object] | None = None,
+    wait: Span | None = None,
 ) -> Iterator[Any]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with, and yield a cursor.
 
@@ -164,6 +166,9 @@ def fenced(
     lease ends before the commit, it raises `Lost`.
 
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
+
+    If another transaction has a named row locked, the block waits until the request's `wait` is over, but at least 1 s,
+    and then raises `Busy`. With a lease, pass `wait` here instead.
 
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
 
@@ -179,8 +184,10 @@ def fenced(
         with connection.cursor() as cursor:
             return setup(cursor)
 
+    row_wait = RowWait(lease, wait)
     with holding(lease) as held:
-        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
+        prepare = setup and functools.partial(set_up, setup)
+        block = Block(lease, held, (rows, *more), column, missing_ok, prepare, row_wait)
         with taking_turn(block), _run(connection, database, block) as cursor:
             yield cursor
 
@@ -236,7 +243,13 @@ def _run(connection: Any, database: Connected, block: Block) -> Iterator[Any]:
             database.begin("READ COMMITTED")  # a snapshot could fail the advance of a row that has just changed
             yield databases
             database.commit_before_next()
-            begin()
+
+    @contextlib.contextmanager
+    def working() -> Iterator[list[Connected]]:
+        with database.rolling_back():
+            database.begin()
+            yield databases
+        database.end("COMMIT")
 
     def begin() -> None:
         database.begin()
@@ -266,18 +279,16 @@ def _run(connection: Any, database: Connected, block: Block) -> Iterator[Any]:
     if database.is_mysql:
         methods.update(_mysql_methods(connection, database, block), begin=commit)  # a second BEGIN commits too
 
-    with block.explaining(), database.without_autocommit():
-        block.advance(advancing)
-        with database.rolling_back():
-            try:
-                with _replacing(connection, methods), connection.cursor() as cursor:
-                    yield cursor
-                check()
-            except Exception:
-                with contextlib.suppress(connection.Error):
-                    block.has_committed |= database.has_committed_work()
-                raise
-        database.end("COMMIT")
+    late_writes = database.refusing_late_writes() if block.setup else contextlib.nullcontext()
+    with block.explaining(), database.without_autocommit(), late_writes, block.running(advancing, working):
+        try:
+            with _replacing(connection, methods), connection.cursor() as cursor:
+                yield cursor
+            check()
+        except Exception:
+            with contextlib.suppress(connection.Error):
+                block.has_committed |= database.clean_up()
+            raise
 
 
 def _statements(

@@ -313,7 +313,7 @@ def test_leases_and_rows_that_do_not_fit_are_refused(shop: Shop, fencepost_store
 
 def test_a_fence_without_a_lock_is_not_blamed_on_another_client(shop: Shop, fencepost_store: MemoryStore) -> None:
     shop.execute(f"{'CALL' if shop.is_mysql else 'SELECT'} fencepost_set_fence({2**62})", "UPDATE orders SET total = 1")
-    with pytest.raises(fencepost.Stale, match="the row has the fence of another lock or store"):
+    with pytest.raises(fencepost.Invalid, match="comes from another store"):
         shop.with_dbapi(locks=fencepost_store.locks, price=lambda: 1)
 
 

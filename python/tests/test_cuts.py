@@ -69,7 +69,7 @@ class Relay:
                 self.requests += sender is client and last is server
                 last = sender
                 receiver = server if sender is client else client
-                if self.ends_session_at_commit and packet.startswith(COMMITTED):
+                if self.ends_session_at_commit and packet.startswith(COMMITTED) and b"BEGIN" not in packet:
                     client.sendall(COMMITTED + TERMINATED)
                     return
                 if next(self._countdown) == 0:
@@ -174,7 +174,7 @@ def test_the_database_agrees_with_the_outcome(shop: Shop, library: str, fencepos
 
 @pytest.mark.parametrize("shop", ["postgres"], indirect=True)
 @pytest.mark.parametrize("autocommit", [False, True])
-def test_psycopg_needs_three_requests_for_any_number_of_rows(
+def test_psycopg_needs_four_requests_for_any_number_of_rows(
     shop: Shop, fencepost_store: MemoryStore, autocommit: bool
 ) -> None:
     shop.execute("SELECT fencepost_bypass_fence()", "INSERT INTO orders SELECT generate_series(100, 1300), 0")
@@ -186,7 +186,7 @@ def test_psycopg_needs_three_requests_for_any_number_of_rows(
             before = relay.requests
             with sql.fenced(connection, fencepost_store.locks.lock("a"), *rows):
                 pass
-            assert (relay.requests - before, connection.autocommit) == (3, autocommit)
+            assert (relay.requests - before, connection.autocommit) == (4, autocommit)
 
 
 @pytest.mark.parametrize("shop", ["postgres"], indirect=True)

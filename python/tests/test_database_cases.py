@@ -39,6 +39,9 @@ INVALID = {
     "transaction is open": "open_transaction",
     "the open transaction": "open_transaction",
     "was aborted": "aborted",
+    "a retry will not help": "foreign_fence",
+    "the block has not run": "invalid",
+    "nothing is written": "invalid",
 }
 Case = dict[str, Any]
 
@@ -83,13 +86,37 @@ class Play:
         self.is_open = case.get("given") == "open_transaction"
         self.missing_ok = any(row.get("missing_ok") for row in case["rows"])
         self.socket = -1
+        self.lease: fencepost.Lease | None = None
+        self.left_in_session = ""
 
-    def arguments(self, locks: Any, named: Callable[[str, dict[str, Any]], Any]) -> tuple[Any, Any]:
+    def request(self, locks: Any, wait: float) -> Any:
+        names = self.case["locks"]
+        return locks.lock(names[0], wait=wait) if len(names) == 1 else locks.several(names, wait=wait)
+
+    def arguments(self, locks: Any, named: Callable[[str, dict[str, Any]], Any], setup: Any) -> dict[str, Any]:
         names = self.case["locks"]
         rows = {row["lock"]: named(row["table"], row["key"]) for row in self.case["rows"]}
-        return (
-            (locks.lock(names[0], wait=0), rows[names[0]]) if len(names) == 1 else (locks.several(names, wait=0), rows)
-        )
+        wait = self.case.get("wait_ms", 0) / 1000
+        return {
+            "lease": self.lease or self.request(locks, wait),
+            "rows": rows[names[0]] if len(names) == 1 else rows,
+            "wait": wait if self.lease else None,
+            "missing_ok": self.missing_ok,
+            "setup": setup if "setup" in self.case else None,
+        }
+
+    def set_up_cursor(self, cursor: Any) -> None:
+        cursor.execute(self.case["setup"])
+
+    def set_up_session(self, session: Any) -> Any:
+        return session.execute(sa.text(self.case["setup"]))
+
+    def look_at_session(self, cursor: Callable[[], Any]) -> None:
+        """The cases with `during_commit` can end the session."""
+        if "during_commit" not in self.case:
+            opened = cursor()
+            opened.execute(TABLE["left_in_session"])
+            (self.left_in_session,) = opened.fetchone()
 
     def work(self, execute: Callable[[str], object]) -> None:
         for step in self.case["work"]:
@@ -103,12 +130,13 @@ class Play:
                 {"sql": execute, "other": self.other.execute, "end_lease": self.store.end_lease}[kind](argument)
 
     def with_psycopg(self, connect: Callable[[str], Any] = psycopg.connect) -> None:
-        with contextlib.closing(connect(self.shop.url)) as connection:
+        with contextlib.closing(connect(self.shop.url)) as connection, contextlib.ExitStack() as afterwards:
+            afterwards.callback(self.look_at_session, connection.cursor)
             self.socket = connection.fileno()
             if self.is_open:
                 connection.cursor().execute(OPEN)
-            arguments = self.arguments(self.store.locks, lambda table, key: sql.Rows(table, **key))
-            with sql.fenced(connection, *arguments, missing_ok=self.missing_ok) as cursor:
+            arguments = self.arguments(self.store.locks, lambda table, key: sql.Rows(table, **key), self.set_up_cursor)
+            with sql.fenced(connection, **arguments) as cursor:
                 self.work(cursor.execute)
 
     def with_psycopg2(self) -> None:
@@ -120,11 +148,14 @@ class Play:
         self.work(lambda statement: session.execute(sa.text(statement)))
 
     def with_sqlalchemy(self) -> None:
-        with Session(self.shop.engine) as session:
+        engine = sa.create_engine(self.shop.engine.url, poolclass=sa.StaticPool)
+        with contextlib.ExitStack() as afterwards, Session(engine) as session:
+            afterwards.callback(engine.dispose)
+            afterwards.callback(self.look_at_session, lambda: engine.raw_connection().cursor())
             if self.is_open:
                 session.execute(sa.text(OPEN))
-            arguments = self.arguments(self.store.locks, query)
-            with fencepost.sqlalchemy.fenced(session, *arguments, missing_ok=self.missing_ok):
+            arguments = self.arguments(self.store.locks, query, self.set_up_session)
+            with fencepost.sqlalchemy.fenced(session, **arguments):
                 self.in_session(session)
 
     def with_asyncio(self) -> None:
@@ -133,8 +164,8 @@ class Play:
             async with AsyncSession(create_async_engine(address, poolclass=sa.NullPool)) as session:
                 if self.is_open:
                     await session.execute(sa.text(OPEN))
-                arguments = self.arguments(self.store.locks.aio, query)
-                async with fencepost.sqlalchemy.fenced_async(session, *arguments, missing_ok=self.missing_ok):
+                arguments = self.arguments(self.store.locks.aio, query, self.set_up_session)
+                async with fencepost.sqlalchemy.fenced_async(session, **arguments):
                     await session.run_sync(self.in_session)
 
         asyncio.run(call())
@@ -143,9 +174,15 @@ class Play:
         with self.shop.django() as connection, transaction.atomic() if self.is_open else contextlib.nullcontext():
             if self.is_open:
                 connection.cursor().execute(OPEN)
-            with fencepost.django.fenced(*self.arguments(self.store.locks, query_set), missing_ok=self.missing_ok):
+            with fencepost.django.fenced(**self.arguments(self.store.locks, query_set, self.set_up_cursor)):
                 self.socket = connection.connection.fileno()
                 self.work(connection.cursor().execute)
+
+    def unblock_after_warning(self, log: pytest.LogCaptureFixture) -> None:
+        try:
+            until(lambda: "is waiting" in log.text)
+        finally:
+            self.other.execute("ROLLBACK")
 
     def disturb_commit(self) -> None:
         try:
@@ -174,7 +211,9 @@ def query(table: str, key: dict[str, Any]) -> Any:
 def query_set(table: str, key: dict[str, Any]) -> Any:
     state = ProjectState()
     fields = [("id", models.IntegerField(primary_key=True))]
-    migrations.CreateModel("Row", fields, {"db_table": table}).state_forwards("bank", state)
+    migrations.CreateModel("Row", fields, {"db_table": '"{}"'.format(table.replace(".", '"."'))}).state_forwards(
+        "bank", state
+    )
     return state.apps.get_model("bank.Row").objects.filter(**key)
 
 
@@ -201,9 +240,13 @@ def outcome(error: Exception) -> str:
         for library in ("psycopg", "psycopg2", "sqlalchemy", "asyncio", "django")
         for case in TABLE["fenced"]
         if not (library == "django" and '"' in case["rows"][0]["table"])  # Django cannot name such a table
+        # An ORM first sends the user's own query for the keys, and that fails in the ORM's own way.
+        if library.startswith("psycopg") or "nowhere" not in json.dumps(case["rows"])
     ],
 )
-def test_fenced(bank: str, fencepost_store: MemoryStore, library: str, case: Case) -> None:
+def test_fenced(
+    bank: str, fencepost_store: MemoryStore, caplog: pytest.LogCaptureFixture, library: str, case: Case
+) -> None:
     with psycopg.connect(bank, autocommit=True) as other, reading_few_rows(other), ThreadPoolExecutor() as threads:
         other.execute(";".join(TABLE["reset"]))
         other.execute(case.get("before", "SELECT"))
@@ -211,6 +254,15 @@ def test_fenced(bank: str, fencepost_store: MemoryStore, library: str, case: Cas
         with contextlib.ExitStack() as afterwards:
             if case.get("given") == "busy_lock":
                 afterwards.enter_context(fencepost_store.locks.lock(case["locks"][0]))
+            if case.get("passes_lease"):
+                play.lease = afterwards.enter_context(play.request(fencepost_store.locks, 0))
+            if "blocker" in case:
+                fence = play.lease.fences[case["locks"][0]] if play.lease else 0
+                other.execute(f"BEGIN; {case['blocker'].replace('{fence}', str(fence))}")
+                afterwards.callback(other.execute, "ROLLBACK")
+            if "unblock" in case:
+                afterwards.callback(threads.submit(play.unblock_after_warning, caplog).result)
+            began = time.monotonic()
             if "during_commit" in case:
                 other.execute(TABLE["close_gate"])
                 afterwards.callback(threads.submit(play.disturb_commit).result)
@@ -221,7 +273,9 @@ def test_fenced(bank: str, fencepost_store: MemoryStore, library: str, case: Cas
                 ended = outcome(error)
                 if ended not in case["outcome"]:
                     raise
+            assert time.monotonic() - began >= case.get("min_ms", 0) / 1000
         assert ended in case["outcome"]
+        assert play.left_in_session == ""
         assert other.execute(TABLE["state"]).fetchone() == (case["state"],)
     assert fencepost_store.locks.several(case["locks"], wait=0).acquire().release()
 

@@ -15,7 +15,8 @@ from shelves import client as client
 from sqlalchemy import orm
 from sqlalchemy.orm import DynamicMapped, Mapped, WriteOnlyMapped, loading, mapped_column, relationship, selectinload
 
-from fencepost.sqlalchemy import _arrivals, _objects
+from fencepost._runtime.private_names import log_once
+from fencepost.sqlalchemy import _arrivals
 
 pytestmark = pytest.mark.filterwarnings("ignore:The ``noload`` loader strategy is deprecated")
 with_one_lock = pytest.mark.parametrize("client", ["transaction_lock"], indirect=True)
@@ -221,7 +222,7 @@ async def test_a_query_costs_the_same_beside_20_or_1000_objects(client: Client) 
 @with_one_lock
 @in_loop
 async def test_a_very_large_reload_is_logged_once(client: Client) -> None:
-    _objects.log_once.cache_clear()
+    log_once.cache_clear()
     with TestCase().assertLogs("fencepost", "WARNING") as log:
         for count, warnings in ((20, 0), (1001, 1), (1001, 1)):
             _kept = await load_shelves(client, count)
@@ -236,7 +237,7 @@ async def test_no_update_is_lost_if_sqlalchemy_finds_the_object_of_a_row_in_anot
     source = source.replace("session_identity_map.get(", "type(session_identity_map).get(session_identity_map, ")
     changed: dict[str, Any] = {}
     exec(source, vars(loading), changed)
-    _objects.log_once.cache_clear()
+    log_once.cache_clear()
 
     with (
         mock.patch.object(loading, "_instance_processor", changed["_instance_processor"]),

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import psycopg
 import psycopg2
 import pytest
 import sqlalchemy as sa
@@ -96,6 +98,62 @@ def test_it_runs_again_after_the_blocks_own_commit_or_rollback(pooled: Shop, fen
     with contextlib.closing(psycopg2.connect(pooled.url)) as connection, pytest.warns(fencepost.LockWarning):
         commit_unseen(connection)
     assert totals(pooled) == [0, 1101]
+
+
+@pytest.mark.parametrize(
+    ("connect", "ends", "kept"),
+    [
+        (psycopg2.connect, ["commit", "commit"], 1),
+        (psycopg2.connect, ["rollback", "commit"], 0),
+        (functools.partial(psycopg.connect, prepare_threshold=None), ["COMMIT", "commit"], 1),
+    ],
+)
+def test_no_write_after_an_unseen_commit_leaves_the_tenant(
+    pooled: Shop, fencepost_store: MemoryStore, connect: Any, ends: list[str], kept: int
+) -> None:
+    def setup(cursor: Any) -> None:
+        cursor.execute("SET LOCAL search_path = south")
+
+    pooled.execute("CREATE TABLE public.notes (id int); CREATE TABLE south.notes (id int)")
+    with contextlib.closing(connect(pooled.url)) as connection:
+        block = sql.fenced(connection, fencepost_store.locks.lock("a"), sql.Rows("orders", id=42), setup=setup)
+        with pytest.raises((fencepost.Invalid, fencepost.LockWarning)) as refusal, block as cursor:
+            for end in ends:
+                connection.cursor().execute("INSERT INTO notes VALUES (1)")
+                cursor.execute(end) if end.isupper() else getattr(connection, end)()
+        notes = [len(column(pooled, f"SELECT id FROM {schema}.notes")) for schema in ("south", "public")]
+        connection.cursor().execute("DROP TABLE public.notes")  # the connection can write again
+        connection.commit()
+    assert notes == [kept, 0]
+    assert "another tenant" in str(refusal.value)
+    assert getattr(refusal.value, "applied", False) is (True if kept else None)
+
+
+def test_a_block_can_still_read_after_its_commit(pooled: Shop, fencepost_store: MemoryStore) -> None:
+    def setup(cursor: Any) -> None:
+        cursor.execute("SET LOCAL search_path = south")
+
+    def commit_and_read() -> None:
+        lock = fencepost_store.locks.lock("a")
+        with sql.fenced(connection, lock, sql.Rows("orders", id=42), setup=setup) as cursor:
+            cursor.execute(ADD.format(1))
+            connection.commit()
+            cursor.execute("SELECT 1")
+
+    with contextlib.closing(psycopg2.connect(pooled.url)) as connection, pytest.warns(fencepost.LockWarning):
+        commit_and_read()
+    assert totals(pooled) == [0, 1]
+
+
+def test_a_block_that_fails_after_its_commit_leaves_no_keys(pooled: Shop, fencepost_store: MemoryStore) -> None:
+    with (
+        contextlib.closing(psycopg2.connect(pooled.url)) as connection,
+        pytest.raises(KeyError),
+        sql.fenced(connection, fencepost_store.locks.lock("a"), sql.Rows("south.orders", id=42)),
+    ):
+        connection.commit()
+        raise KeyError
+    assert not column(pooled, "SELECT statement FROM pg_cursors WHERE is_holdable")
 
 
 def test_the_tenant_of_the_manual(pooled: Shop, fencepost_store: MemoryStore) -> None:

@@ -6,13 +6,17 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
-from fencepost._sql.drivers import dialect_of, is_psycopg, send, sync
+from fencepost._sql.drivers import dialect_of, is_psycopg, send, send_with_begin, sync
 from fencepost._sql.error_codes import MYSQL_DENIED, has_code
-from fencepost._sql.postgres_steps import STATUS, as_texts
+from fencepost._sql.postgres_steps import as_texts
 from fencepost._sql.row_keys import LOCKING, Keys, TextKeys, by_keys
-from fencepost._sql.strict_tables import Database, Mode, batches
+from fencepost._sql.strict_tables import Database, Mode, batches, postgres_text
 from fencepost.errors import Invalid
 
+_GUARD = "fencepost_check_commit"
+_STATUS_AND_GUARD = f"""
+SELECT pg_catalog.txid_status({{:d}}),
+    EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE name OPERATOR(pg_catalog.=) '{_GUARD}')"""
 _MYSQL_IN_TRANSACTION = 1
 _PSYCOPG2_READY = 1  # its status while it has begun no transaction
 _PSYCOPG2_LEVELS = {1: "READ COMMITTED", 2: "REPEATABLE READ", 3: "SERIALIZABLE", 4: "READ UNCOMMITTED"}
@@ -42,6 +46,7 @@ class Connected(Database):
         self._sends_begin_and_end = self.is_mysql or connection.autocommit
         self._driver_methods = {"COMMIT": connection.commit, "ROLLBACK": connection.rollback}
         self._later: list[str] = []
+        """Statements of PostgreSQL that go into the request of the next one."""
         self.has_begun = False
 
     @property
@@ -51,30 +56,20 @@ class Connected(Database):
 
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
-        if values:
+        if values and self._later and all(isinstance(value, str) for value in values):
+            sql %= tuple(postgres_text(str(value)) for value in values)  # a script can have no parameters
+        elif values:
             self.send_deferred()
             return send(self._connection, [sql], values)
         self._later.append(sql)
         return self.send_deferred()
-
-    def defer(self, statement: str) -> bool:
-        """Send a statement of PostgreSQL in the round trip of the next one."""
-        self._later.append(statement)
-        return True
 
     def send_deferred(self) -> Sequence[Sequence[Any]]:
         """Send the statements that wait for a request, and return the rows of the last."""
         statements, self._later = self._later, []
         if not statements:
             return ()
-        if not (statements[0].startswith("BEGIN") and is_psycopg(self._connection)):
-            return send(self._connection, statements)
-        # psycopg would spend a round trip on a BEGIN of its own. The public `autocommit` could not be turned off again.
-        autocommit, self._connection._autocommit = self._connection.autocommit, True
-        try:
-            return send(self._connection, statements)
-        finally:
-            self._connection._autocommit = autocommit
+        return (send_with_begin if statements[0].startswith("BEGIN") else send)(self._connection, statements)
 
     def entries(self, rows: Any) -> Iterable[dict[str, Any]]:
         """See `Database`."""
@@ -151,9 +146,10 @@ class Connected(Database):
             read_only = connection.read_only
         elif connection.autocommit or self._later or connection.status != _PSYCOPG2_READY:
             level = _PSYCOPG2_LEVELS.get(connection.isolation_level)
-            read_only = connection.readonly
+            read_only = False if self.refuses_late_writes else connection.readonly
         else:  # psycopg2 sends the BEGIN
-            return [f"SET TRANSACTION ISOLATION LEVEL {isolation}"] if isolation else []
+            modes = [isolation and f"ISOLATION LEVEL {isolation}", self.refuses_late_writes and "READ WRITE"]
+            return [f"SET TRANSACTION {mode}" for mode in modes if mode]
         level = isolation or level
         access = {None: "", True: " READ ONLY", False: " READ WRITE"}[read_only]
         return [f"BEGIN ISOLATION LEVEL {level}{access}" if level else f"BEGIN{access}"]
@@ -172,14 +168,17 @@ class Connected(Database):
         if self.is_mysql:
             self.end("COMMIT")
         else:
-            self.defer("COMMIT")
+            self._later.append("COMMIT")
 
-    def has_committed_work(self) -> bool:
-        """Roll back, and return whether the work's transaction on PostgreSQL was committed before."""
-        if not (self.transaction and self.in_transaction()):
+    def clean_up(self) -> bool:
+        """After a failure on PostgreSQL, roll back, and return whether the work's transaction was committed before."""
+        if not self.transaction:
             return False
-        self._later = ["ROLLBACK AND CHAIN"]
-        return bool(self.execute(STATUS % self.transaction)[0][0] == "committed")
+        self._later = ["ROLLBACK AND CHAIN"] if self.in_transaction() else []
+        ((status, has_guard),) = self.execute(_STATUS_AND_GUARD.format(self.transaction))
+        if has_guard:  # it outlives a commit that it has let pass, and would show the keys to the session's next user
+            self.execute(f"CLOSE {_GUARD}")
+        return bool(status == "committed")
 
     @contextlib.contextmanager
     def rolling_back(self) -> Iterator[None]:
@@ -206,6 +205,25 @@ class Connected(Database):
         finally:
             with contextlib.suppress(self._connection.Error):
                 self._connection.autocommit(True)
+
+    @contextlib.contextmanager
+    def refusing_late_writes(self) -> Iterator[None]:
+        """Make the transactions read-only that psycopg2 begins after the block's own `commit()` or `rollback()`.
+
+        We cannot see those calls, so `setup` has not run there. Without autocommit, the option only changes the
+        driver's BEGIN, and leaves nothing in the session.
+        """
+        connection = self._connection
+        if self.is_mysql or is_psycopg(connection) or connection.autocommit or connection.readonly:
+            yield
+            return
+        usual, connection.readonly = connection.readonly, True
+        self.refuses_late_writes = True
+        try:
+            yield
+        finally:
+            with contextlib.suppress(connection.Error):
+                connection.readonly = usual
 
 
 def _condition(rows: object) -> dict[str, list[Any]]:

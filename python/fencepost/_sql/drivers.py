@@ -1,15 +1,22 @@
-"""What we need to know about the connections of the drivers, which have no common interface for it."""
+"""What we need to know about the connections of the drivers, which have no common interface for it.
+
+This is the only module that uses their private names.
+"""
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Hashable, Sequence
 from typing import Any
 
+from fencepost._runtime.private_names import private
 from fencepost.errors import Unsupported
 
 # The values of libpq's PQtransactionStatus. A transaction stays open after an error.
 _IDLE = 0
 _IN_TRANSACTION = (2, 3)
+_SOCKETS = {"pymysql": "_sock", "pg8000": "_usock", "asyncpg": "_transport", "aiomysql": "_writer"}
+"""Where the drivers without `fileno` keep their socket, or a transport of asyncio."""
 
 
 def dialect_of(connection: Any) -> str:
@@ -56,9 +63,22 @@ def identity(connection: Any) -> Hashable:
 
 def timeout_of(connection: Any) -> float | None:
     """Return the seconds after which the driver gives up on a statement. asyncpg and pg8000 can have such a limit."""
-    if socket := getattr(connection, "_usock", None):
-        return socket.gettimeout()  # type: ignore[no-any-return]
-    return getattr(getattr(connection, "_config", None), "command_timeout", None)
+    harm = "the driver's timeout can abort a wait for a lock"
+    if _library(connection) == "pg8000":
+        socket = private(connection, "_usock", harm)
+        return socket and socket.gettimeout()  # type: ignore[no-any-return]
+    return private(connection, "_config.command_timeout", harm) if is_asyncpg(connection) else None
+
+
+def descriptor_of(connection: Any) -> int | None:
+    """Return the descriptor of the connection's socket, or None if we don't know the driver."""
+    found = connection
+    if name := _SOCKETS.get(_library(connection)):
+        found = private(connection, name, "a `fenced` block can keep its rows locked after the loss of its lease")
+    if hasattr(found, "get_extra_info"):
+        found = found.get_extra_info("socket")
+    descriptor = found.fileno() if hasattr(found, "fileno") else -1
+    return descriptor if descriptor >= 0 else None
 
 
 def is_idle(connection: Any) -> bool:
@@ -67,7 +87,8 @@ def is_idle(connection: Any) -> bool:
         return bool(connection.info.transaction_status == _IDLE)
     if is_asyncpg(connection):
         return not connection.is_in_transaction()
-    return getattr(connection, "_transaction_status", None) == b"I"  # pg8000
+    harm = "a lock outside a transaction may go unnoticed"
+    return _library(connection) == "pg8000" and private(connection, "_transaction_status", harm) == b"I"
 
 
 def commits_each_statement(connection: Any) -> bool:
@@ -103,15 +124,27 @@ def send(connection: Any, statements: Sequence[str], values: Sequence[object] | 
         return [tuple(row.values()) if isinstance(row, dict) else row for row in rows]
     # psycopg accepts several statements in one text only if it does not prepare them, and never in a pipeline.
     prepare = None if values else False
-    with connection.cursor(row_factory=lambda _: tuple) as cursor:
+    with connection.cursor(row_factory=lambda _: _decoded) as cursor:
         if is_in_pipeline(connection):
             with connection.pipeline():  # its end waits for the replies
                 for statement in statements[:-1]:
                     connection.execute(statement, prepare=False)
-                cursor.execute(statements[-1], values, prepare=prepare)
+                cursor.execute(_for(cursor, statements[-1], values), values, prepare=prepare)
         else:
-            cursor.execute("; ".join(statements), values, prepare=prepare)
+            cursor.execute(_for(cursor, "; ".join(statements), values), values, prepare=prepare)
         return last_rows(cursor)
+
+
+def send_with_begin(connection: Any, statements: Sequence[str]) -> Sequence[Sequence[Any]]:
+    """The same for statements of which the first is BEGIN, where psycopg would spend a round trip on its own."""
+    if not is_psycopg(connection):
+        return send(connection, statements)
+    # The public `autocommit` could not be turned off again in the transaction. Without this name, we only lose time.
+    autocommit, connection._autocommit = connection.autocommit, True
+    try:
+        return send(connection, statements)
+    finally:
+        connection._autocommit = autocommit
 
 
 async def send_async(
@@ -119,13 +152,13 @@ async def send_async(
 ) -> Sequence[Sequence[Any]]:
     """The same for psycopg's `AsyncConnection`. Another task's ROLLBACK cannot come between the statements."""
     prepare = None if values else False
-    async with connection.cursor(row_factory=lambda _: tuple) as cursor:
+    async with connection.cursor(row_factory=lambda _: _decoded) as cursor:
         if is_in_pipeline(connection):
             async with connection.pipeline():  # its end waits for the replies
                 for statement in statements:
-                    await cursor.execute(statement, values, prepare=prepare)
+                    await cursor.execute(_for(cursor, statement, values), values, prepare=prepare)
         else:
-            await cursor.execute("; ".join(statements), values, prepare=prepare)
+            await cursor.execute(_for(cursor, "; ".join(statements), values), values, prepare=prepare)
         rows: Sequence[Sequence[Any]] = ()
         while True:
             if cursor.rownumber is not None:
@@ -147,6 +180,28 @@ def last_rows(cursor: Any) -> Sequence[Sequence[Any]]:
             rows = cursor.fetchall()
         if not cursor.nextset():
             return rows
+
+
+def _for(cursor: Any, sql: str, values: Sequence[object] | None) -> str:
+    """Return the statement with the markers that this cursor of psycopg takes."""
+    raw = tuple(getattr(sys.modules.get("psycopg"), name, ()) for name in ("RawCursor", "AsyncRawCursor"))
+    return with_numbered_markers(sql, values) if values and isinstance(cursor, raw) else sql
+
+
+def with_numbered_markers(sql: str, values: Sequence[object]) -> str:
+    """Replace each `%s` by the server's own marker, such as `$1`."""
+    return sql % tuple(f"${number}" for number, _ in enumerate(values, 1))
+
+
+def _decoded(row: Sequence[Any]) -> tuple[Any, ...]:
+    """Return a row with strings. If the client's encoding is SQL_ASCII, psycopg gives texts as bytes."""
+    return tuple(value.decode(errors="replace") if isinstance(value, bytes) else value for value in row)
+
+
+def _library(connection: object) -> str:
+    """Return the package of the connection's class, also for a user's subclass."""
+    packages = (kind.__module__.partition(".")[0] for kind in type(connection).__mro__)
+    return next((package for package in packages if package in _SOCKETS), "")
 
 
 def _is_of_libpq(connection: Any) -> bool:

@@ -17,6 +17,7 @@ UNKNOWN_FUNCTION = "42883"
 UNKNOWN_TABLE = "42P01"
 UNKNOWN_SCHEMA = "3F000"
 UNKNOWN_SAVEPOINT = "3B001"
+READ_ONLY = "25006"
 NO_TRANSACTION = "25P01"
 IN_FAILED_TRANSACTION = "25P02"
 # The server refuses a row that has changed since the snapshot, before any trigger runs.
@@ -24,6 +25,7 @@ CHANGED_SINCE_SNAPSHOT = ("40001", 1020)
 DEADLOCK = ("40P01", 1213)
 MYSQL_UNKNOWN_COLUMN = 1054
 MYSQL_DENIED = (1142, 1143)
+MYSQL_LOCK_WAIT_TIMEOUT = 1205
 MYSQL_DOES_NOT_EXIST = 1305
 _MYSQL_SIGNAL = 1644
 
@@ -56,9 +58,11 @@ def is_wrong_lock(error: Exception) -> bool:
 
 
 def diagnostic(error: BaseException | None, field: Literal["message", "detail", "hint"]) -> str:
-    """Return a field of PostgreSQL's error, which psycopg keeps in `diag`, and asyncpg in the exception."""
+    """Return a field of PostgreSQL's error, which each driver keeps in another place."""
     if error is None:
         return ""
     diag: Any = getattr(error, "diag", None)
     own = getattr(diag, f"message_{field.replace('message', 'primary')}") if diag else getattr(error, field, None)
+    if error.args and isinstance(error.args[0], dict):  # pg8000 has the letters of the protocol
+        own = error.args[0].get(field[0].upper())
     return diagnostic(error.__cause__, field) or str(own or "")

@@ -15,16 +15,17 @@ import contextlib
 import inspect
 import json
 import re
-import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import Any, Union
+from typing import Any, TypeVar, Union
 
 from fencepost._checks.open_transactions import uncommitted_work
-from fencepost._locking.leases import BaseLease, BaseLock, logger
+from fencepost._locking.leases import BaseLease, BaseLock
 from fencepost._sql import error_codes
 from fencepost._sql.error_codes import has_code, is_rejection, is_stale_fence, is_wrong_lock
-from fencepost._sql.fenced_outcomes import commit_unknown, is_lost_reply
+from fencepost._sql.fenced_losses import LossWatch
+from fencepost._sql.fenced_outcomes import commit_unknown, is_broken_connection, is_lost_reply
 from fencepost._sql.fenced_steps import REPEAT, Doubt, Part, Steps
+from fencepost._sql.fenced_waits import RowWait
 from fencepost._sql.mysql_steps import MysqlSteps
 from fencepost._sql.postgres_steps import PostgresSteps
 from fencepost._sql.strict_tables import Database, failed_transaction
@@ -34,17 +35,14 @@ from fencepost.states import LockState
 Leases = Union[BaseLock[Any], BaseLease, Mapping[Any, Any]]
 """A request whose lock the block takes itself, one lease, or a dictionary from leases to their rows."""
 
-_ADVANCE_ATTEMPTS = 5
-# The seconds from which an advance is logged. One that succeeds may have had thousands of rows.
-_SLOW_FAILURE = 0.5
-_SLOW_SUCCESS = 2.0
-_LOGGED_PARTS = 10
+Used = TypeVar("Used", bound=Database)
+Transaction = Callable[[], contextlib.AbstractContextManager[Sequence[Used]]]
+"""Begins a transaction, yields a connection for each of the user's queries, and commits or rolls back."""
+
+_CONFLICT_RETRIES = 4
+_RESET = "reset the fence as docs/reference/strict-tables.md#reset-a-fence says"
 # The statement can begin with comments.
 _COMMIT = re.compile(r"(?:\s|/\*[^*]*(?:\*(?!/)[^*]*)*\*/|(?:--|#)[^\n]*\n)*COMMIT\b", re.IGNORECASE)
-_MYSQL_ADVICE = (
-    "MariaDB's idle_transaction_timeout or MySQL's wait_timeout; also lower innodb_lock_wait_timeout, since a "
-    "cancelled wait keeps a connection of the server for so long"
-)
 
 
 class Block:
@@ -62,6 +60,9 @@ class Block:
     enclosing: Sequence[Block] = ()
     """The unfinished blocks around this one that share a lease with it."""
 
+    watch: LossWatch | None = None
+    """It exists from the start of the work."""
+
     def __init__(
         self,
         given: Leases,
@@ -70,11 +71,13 @@ class Block:
         column: str,
         missing_ok: bool,
         setup: Callable[[], object] | None,
+        wait: RowWait,
     ) -> None:
         """`given` is the user's argument, and `lease` is the same or the lease of that request."""
         self.column = column
         self.missing_ok = missing_ok
         self.setup = setup
+        self.wait = wait
         # The entries of a re-entrant lock have one fence.
         self.shares_lease = not isinstance(given, BaseLock) or given._share.mode == "reentrant"
         self.fences: dict[str, int] = {}
@@ -131,22 +134,53 @@ class Block:
             result.close()
             raise Invalid("`setup` is async, but this block is not; the block has not run; pass a plain function")
 
-    def advance(self, transaction: Callable[[], contextlib.AbstractContextManager[Sequence[Database]]]) -> None:
-        """Shut older holders out. `transaction()` begins a transaction and yields a connection for each query."""
-        for attempts_left in reversed(range(_ADVANCE_ATTEMPTS)):
+    @contextlib.contextmanager
+    def running(self, advancing: Transaction[Used], working: Transaction[Used]) -> Iterator[Sequence[Used]]:
+        """Shut older holders out, and yield the connections of the work's transaction. Call `check` at the end."""
+        with contextlib.ExitStack() as transaction:
+            databases = self._start(advancing, working, transaction)
+            watch = self.watch = LossWatch(databases, self._lost_lock)
             try:
-                # A driver may send the advance together with its commit, so the timing ends after that.
-                with contextlib.ExitStack() as timing, transaction() as databases:
+                yield databases
+            finally:
+                watch.stop()
+                for database in databases if watch.has_cut else ():
+                    database.discard()
+
+    def _start(
+        self, advancing: Transaction[Used], working: Transaction[Used], ends: contextlib.ExitStack
+    ) -> Sequence[Used]:
+        """Make attempts until the work can begin, and leave the end of its transaction to `ends`."""
+        conflicts = 0
+        self.wait.begin()
+        while True:
+            try:
+                with advancing() as databases:
                     self._steps = dict(self._steps_for(databases))
                     self.set_up()
-                    timing.enter_context(_logging_long_wait(self.parts, databases[0]))
                     for steps in self._steps.values():
                         steps.advance()
-                return
+                with contextlib.ExitStack() as attempt:
+                    databases = attempt.enter_context(working())
+                    self.begin(databases)
+                    ends.push(attempt.pop_all())
+                    return databases
+            except Error:
+                raise
             except Exception as error:
+                if busy := next(filter(None, (steps.as_busy(error) for steps in self._steps.values())), None):
+                    self.check_leases()
+                    self.wait.go_on(busy)
+                    continue
                 # The last writes of an older holder must not make the present one fail.
-                if not (attempts_left and has_code(error, *error_codes.CHANGED_SINCE_SNAPSHOT, *error_codes.DEADLOCK)):
+                is_conflict = has_code(error, *error_codes.CHANGED_SINCE_SNAPSHOT, *error_codes.DEADLOCK)
+                if not is_conflict or conflicts == _CONFLICT_RETRIES:
                     raise
+                conflicts += 1
+
+    def _lost_lock(self) -> str | None:
+        ended = (lease.name for lease in self.leases if lease._loss())
+        return None if self.is_checked else next(ended, None)
 
     def _steps_for(self, databases: Sequence[Database]) -> Iterator[tuple[int, Steps]]:
         for database in dict.fromkeys(databases):
@@ -169,6 +203,8 @@ class Block:
         if self._failure:
             raise self._failure  # the block has swallowed it
         try:
+            if self.watch and self.watch.has_cut:
+                self.check_leases()
             if flush:
                 for steps in self._steps.values():
                     steps.prepare_flush()
@@ -237,6 +273,9 @@ class Block:
             lease._has_fenced_commit = True
 
     def _explain(self, error: Exception, is_row_gone: bool) -> Error | None:
+        if self.watch and self.watch.has_cut and is_broken_connection(error, self.drivers):
+            lock = self._lost_lock()
+            return Lost(f"the lease of {lock} has ended, so the block's connection was closed; {REPEAT}", lock=lock)
         if is_stale_fence(error):
             return self._stale(error)
         if is_wrong_lock(error):
@@ -282,35 +321,24 @@ class Block:
             return self._ended(locks)
         return None
 
-    def _stale(self, error: Exception) -> Stale:
+    def _stale(self, error: Exception) -> Error:
         rejection = _first_line(error, "the fence")
-        if lock := self._known_to_be_lost(list(self.fences)):
-            return Stale(f"the lease of {lock} has ended, and {rejection}; {REPEAT}", lock=lock)
+        first = next(iter(self.fences))
+        with contextlib.suppress(Error):
+            if lock := self._ended(list(self.fences)):
+                return Stale(f"the lease of {lock} has ended, and {rejection}; {REPEAT}", lock=lock)
+            if not self.watch:  # the advance has failed, and no newer holder can have existed
+                return Invalid(
+                    f"{rejection}; the block has not run; the lease is still valid, so that fence comes from another "
+                    "store or from before a restore, and a retry will not help; make all writers use one store, and "
+                    f"{_RESET}",
+                    lock=first,
+                )
         return Stale(
             f"{rejection}; the transaction is rolled back; if the lock has not passed on, "
-            "the row has the fence of another lock or store: reset it as docs/reference/strict-tables.md says",
-            lock=next(iter(self.fences)),
+            f"the row has the fence of another lock or store: {_RESET}",
+            lock=first,
         )
-
-
-@contextlib.contextmanager
-def _logging_long_wait(parts: Sequence[Part], database: Database) -> Iterator[None]:
-    """Name the usual cause of a slow advance, also if a timeout or a cancellation ends it."""
-    began = time.monotonic()
-    slow = _SLOW_FAILURE
-    try:
-        yield
-        slow = _SLOW_SUCCESS
-    finally:
-        waited = time.monotonic() - began
-        if waited >= slow and not database.is_sqlite:
-            logger.warning(
-                "`fenced` has waited %.1f s for the rows of %s; the transaction of a paused holder may have locked "
-                "them; to let the server end such transactions, set %s",
-                waited,
-                ", ".join(dict.fromkeys(repr(part.lock) for part in parts[:_LOGGED_PARTS])),
-                _MYSQL_ADVICE if database.is_mysql else "idle_in_transaction_session_timeout",
-            )
 
 
 def _listed(rows: Any) -> list[Any]:

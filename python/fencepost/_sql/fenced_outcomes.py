@@ -89,6 +89,11 @@ def is_lost_reply(error: Exception, drivers: Iterable[Any]) -> bool:
     return bool(getattr(error, "connection_invalidated", False)) or (is_of_driver and any(map(_is_closed, drivers)))
 
 
+def is_broken_connection(error: Exception, drivers: Iterable[Any]) -> bool:
+    """Return whether the error can be a driver's, about one of these connections that we have shut down."""
+    return type(error).__name__ in _DRIVER_ERRORS or is_lost_reply(error, drivers)
+
+
 def _is_closed(driver: Any) -> bool:
     if hasattr(driver, "is_closed"):  # asyncpg
         return bool(driver.is_closed())

@@ -19,7 +19,7 @@ from fencepost._runtime.callers import current_caller
 from fencepost._runtime.options import Deadline
 from fencepost._runtime.turns import Turn
 from fencepost._sql.fenced_blocks import Block
-from fencepost.errors import Invalid
+from fencepost.errors import Busy, Invalid
 
 # The seconds after which a waiter suspects that the block ahead is waiting for it.
 _PATIENCE = 5.0
@@ -30,7 +30,7 @@ _entered: ContextVar[tuple[_Place, ...]] = ContextVar("fencepost.fenced", defaul
 
 @contextlib.contextmanager
 def taking_turn(block: Block) -> Iterator[None]:
-    """Wait until no other block of this process uses one of the leases. Raise `Lost` if one ends meanwhile."""
+    """Wait until no other block of this process uses one of the leases. Raise `Lost` or `Busy` instead."""
     with contextlib.closing(_Place(block)) as place:
         while not place.enter():
             if place.turn.is_behind_own_loop():
@@ -61,6 +61,7 @@ class _Place:
         self._patience = Deadline(_PATIENCE)
         self._inside = [outer for outer in self._inherited() if outer._caller is self._caller]
         self.turn = self._join()
+        block.wait.begin()
 
     def enter(self) -> bool:
         """Return whether the block may begin now."""
@@ -73,6 +74,13 @@ class _Place:
                 _entered.set((*(place for place in _entered.get() if place._block), self))
             return True
         block.check_leases()
+        if block.wait.is_over():
+            lock = min(self._leases)[0]
+            raise Busy(
+                f"another `fenced` block under this lease of {lock!r} is still running; this one has not run; blocks "
+                "under one lease take turns, so keep them short, and never wait for one inside another",
+                lock=lock,
+            )
         if self._patience.has_passed():
             self._patience = Deadline(None)
             self._stop_waiting_for_outer_blocks()

@@ -8,12 +8,16 @@ from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from fencepost._runtime.user_warnings import warn
 from fencepost._sql.strict_tables import Database
-from fencepost.errors import Error, Invalid, MissingRow
+from fencepost.errors import Busy, Error, Invalid, MissingRow
 
 if TYPE_CHECKING:
     from fencepost._sql.fenced_blocks import Block
 
 REPEAT = "the transaction is rolled back; acquire the lock again and repeat the work"
+MIGRATE = (
+    "add a migration with `FenceTable` or `fence_table`, which also refresh an older table; with SQLAlchemy's "
+    "`create_all`, use `fence_on_create`"
+)
 
 
 class Part(NamedTuple):
@@ -56,6 +60,10 @@ class Steps(abc.ABC):
     def check(self) -> list[Doubt]:
         """Lock the rows, and raise if a newer holder has reached one."""
 
+    @abc.abstractmethod
+    def as_busy(self, error: Exception) -> Busy | None:
+        """Return the error for the user if an attempt has timed out at a locked row, or waiting for its turn."""
+
     def explain(self, error: Exception) -> Error | None:
         """Return our own error for one that only this kind of database raises."""
         return None
@@ -76,8 +84,7 @@ def not_strict(table: str | None) -> Invalid:
     """Return the error for a table that `fenced` cannot protect."""
     return Invalid(
         f"{table or 'a named table'} is not a strict table of this release, and could accept a late write, so nothing "
-        f"is written; run `fencepost fence-table --strict {table or 'TABLE'}`, or add a migration with `FenceTable` or "
-        "`fence_table`, which also refresh an older table; with SQLAlchemy's `create_all`, use `fence_on_create`"
+        f"is written; run `fencepost fence-table --strict {table or 'TABLE'}`, or {MIGRATE}"
     )
 
 
@@ -90,6 +97,13 @@ def missing_row(lock: str) -> Invalid:
         "since it leaves a hidden row unprotected, and create that row with a plain INSERT, never an upsert",
         lock=lock,
     )
+
+
+def locked_row(error: Exception, lock: str, problem: str, advice: str) -> Busy:
+    """Return the error for an attempt that has timed out with the driver's `error`."""
+    busy = Busy(f"{problem}; the block has not run; {advice}", lock=lock)
+    busy.__cause__ = error
+    return busy
 
 
 def nested_block(lock: str) -> Invalid:

@@ -7,29 +7,39 @@ update, which is undone.
 
 from __future__ import annotations
 
+import contextlib
 import re
+import time
 from collections.abc import Hashable, Iterator
 from typing import Any
 
 from fencepost._sql import error_codes
 from fencepost._sql.error_codes import has_code, is_stale_fence, is_wrong_lock
-from fencepost._sql.fenced_steps import REPEAT, Doubt, Part, Steps, missing_row, nested_block, not_strict
+from fencepost._sql.fenced_steps import REPEAT, Doubt, Part, Steps, locked_row, missing_row, nested_block, not_strict
+from fencepost._sql.fenced_waits import SHORTEST_WAIT
 from fencepost._sql.row_keys import Keys
-from fencepost.errors import Invalid, Stale
+from fencepost.errors import Busy, Invalid, Stale
+
+# A statement cannot have this setting to itself, and a second is the least that MySQL takes.
+_SHORTEN_WAIT = "SET @fencepost_usual_wait = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = 1"
+_RESTORE_WAIT = "SET innodb_lock_wait_timeout = @fencepost_usual_wait"
 
 
 class MysqlSteps(Steps):
     """See `Steps`."""
 
     _is_transaction_checked = False
+    _busy_lock: str | None = None
+    """The lock whose rows this attempt has not got in time."""
 
     def advance(self) -> None:
         """See `Steps`."""
         self._refuse_nesting()
         self._keys: list[tuple[str, Keys]] = []
-        # In one order for all holders, so that two of them do not deadlock.
-        for part in sorted(self._parts, key=lambda part: part.lock):
-            self._advance(part)
+        with self._waiting_briefly() if self.database.is_mysql else contextlib.nullcontext():
+            # In one order for all holders, so that two of them do not deadlock.
+            for part in sorted(self._parts, key=lambda part: part.lock):
+                self._advance(part)
 
     def begin(self) -> None:
         """See `Steps`. A savepoint marks the transaction, since it ends with it."""
@@ -56,6 +66,31 @@ class MysqlSteps(Steps):
                     raise not_strict(keys.table)
         return doubts
 
+    def as_busy(self, error: Exception) -> Busy | None:
+        """See `Steps`."""
+        if self._busy_lock is None:
+            return None
+        problem = f"another transaction, probably that of a paused holder, has locked a row under {self._busy_lock}"
+        advice = "set MariaDB's idle_transaction_timeout or MySQL's wait_timeout, so that the server ends it"
+        return locked_row(error, self._busy_lock, problem, advice)
+
+    @contextlib.contextmanager
+    def _waiting_briefly(self) -> Iterator[None]:
+        """Let statements wait only a second for a row. The work then has the session's own timeout again."""
+        self.database.execute(_SHORTEN_WAIT)
+        try:
+            yield
+        except BaseException:
+            with contextlib.suppress(Exception):  # a broken connection must not hide the cause
+                self.database.execute(_RESTORE_WAIT)
+            raise
+        self.database.execute(_RESTORE_WAIT)
+
+    def _may_wait_again(self, began: float) -> bool:
+        """Return whether a lock wait timeout is ours, and neither a trigger's NOWAIT nor the session's own limit."""
+        ((usual,),) = self.database.execute("SELECT @fencepost_usual_wait")
+        return time.monotonic() - began >= SHORTEST_WAIT / 2 and self._block.wait.waited() < int(usual)
+
     def _refuse_nesting(self) -> None:
         own = _address(self.database.driver) if self._block.enclosing and self.database.is_mysql else None
         for outer in self._block.enclosing if own else ():
@@ -64,11 +99,14 @@ class MysqlSteps(Steps):
 
     def _advance(self, part: Part) -> None:
         fence = self._block.fences[part.lock]
+        began = time.monotonic()
         try:
             found, exists = self.database.touch(part.rows, self._block.column, "advance", {part.lock: fence})
         except Exception as error:
             if self._lacks_fences(error):
                 raise not_strict(None) from error
+            if has_code(error, error_codes.MYSQL_LOCK_WAIT_TIMEOUT) and self._may_wait_again(began):
+                self._busy_lock = part.lock
             raise
         for keys in found:
             if self.database.is_mysql and any(seen != fence for seen in keys.fences):

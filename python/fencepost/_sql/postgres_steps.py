@@ -7,26 +7,23 @@ from __future__ import annotations
 
 import enum
 import json
+import math
 import re
 import uuid
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from fencepost._sql import error_codes
+from fencepost._sql.drivers import timeout_of
 from fencepost._sql.error_codes import diagnostic, has_code
-from fencepost._sql.fenced_steps import Doubt, Steps, missing_row, nested_block, not_strict
-from fencepost._sql.strict_tables import SHARED, Database, batches, postgres_text
+from fencepost._sql.fenced_steps import MIGRATE, Doubt, Steps, locked_row, missing_row, nested_block, not_strict
+from fencepost._sql.strict_tables import SHARED, Database, batches
 from fencepost.errors import Busy, Error, Invalid
 
-STATUS = "SELECT pg_catalog.txid_status(%s)"
+_STATUS_AND_WRITES = "SELECT pg_catalog.txid_status(%s), pg_catalog.txid_current_if_assigned() IS NOT NULL"
 _IF_IN_PROGRESS = """
 SELECT status, CASE WHEN status OPERATOR(pg_catalog.=) 'in progress' THEN ({}) END AS result
 FROM pg_catalog.txid_status(%s) AS status"""
-# These two share a request, and so a server process even behind a pooler. The setting outlasts the commit between them.
-_KEEP_RESULT = "SELECT pg_catalog.set_config('fencepost.advanced', ({}), false)"
-_USE_RESULT = """
-SELECT ({}), advanced, pg_catalog.set_config('fencepost.advanced', '', false) AS cleared
-FROM pg_catalog.current_setting('fencepost.advanced') AS advanced"""
 
 
 class PostgresSteps(Steps):
@@ -35,8 +32,9 @@ class PostgresSteps(Steps):
     _schema = ""
     """Where the functions are, quoted and with a dot. It is empty if the search path finds them."""
     _table = ""
-    _advanced: str | None = None
-    """The result of the advance, which is None while that statement waits for the next request."""
+    _advanced = ""
+    """The result of the advance."""
+    _has_begun = False
 
     def advance(self) -> None:
         """See `Steps`."""
@@ -47,21 +45,23 @@ class PostgresSteps(Steps):
         if self._block.enclosing:
             self._refuse_own_turn(rows)
 
-        options = {"shares_lease": self._block.shares_lease, "on_commit": self.database.on_commit}
-        call = json.dumps({"rows": rows, "can_ask_store": True, **options})
-        statement = self._statement("advance_rows")
-        if not self._block.setup and self.database.defer(_KEEP_RESULT.format(statement % postgres_text(call))):
-            self._advanced = None
-        else:
-            ((self._advanced,),) = self.database.execute(statement, [call])
+        wait = self._block.wait
+        self._advanced = self._call(
+            "advance_again" if wait.has_timed_out else "advance_rows",
+            rows=rows,
+            can_ask_store=True,
+            shares_lease=self._block.shares_lease,
+            on_commit=self.database.on_commit,
+            waited_ms=int(wait.waited() * 1000),
+            wait_ms=math.ceil(wait.next_attempt(timeout_of(self.database.driver)) * 1000),
+        )
 
     def begin(self) -> None:
         """See `Steps`."""
-        statement = self._statement("begin_work")
-        if self._advanced is None:
-            ((transaction, self._advanced, _),) = self.database.execute(_USE_RESULT.format(statement % "advanced"))
-        else:
-            ((transaction,),) = self.database.declare(statement, values=[self._advanced])
+        if self._has_begun:  # the block has committed, so it is too late for another attempt
+            self._advanced = _json({**json.loads(self._advanced), "wait_ms": None})
+        self._has_begun = True
+        ((transaction,),) = self.database.declare(self._statement("begin_work"), values=[self._advanced])
         self.database.transaction = int(transaction)
 
     def prepare_flush(self) -> None:
@@ -76,19 +76,30 @@ class PostgresSteps(Steps):
             self._judge(rows)
         return [Doubt(lock, reason) for lock, reason in doubts.items()]
 
+    def as_busy(self, error: Exception) -> Busy | None:
+        """See `Steps`."""
+        if not has_code(error, error_codes.BUSY):
+            return None
+        return locked_row(error, diagnostic(error, "detail"), diagnostic(error, "message"), diagnostic(error, "hint"))
+
     def explain(self, error: Exception) -> Error | None:
         """See `Steps`."""
-        message = diagnostic(error, "message")
+        message, detail, hint = (diagnostic(error, field) for field in ("message", "detail", "hint"))
+        # A user's trigger can lack a function too. Only the name tells ours apart, and it is the same in each locale.
         if has_code(error, error_codes.UNKNOWN_FUNCTION) and re.search("fencepost_(advance_rows|begin_work)", message):
             return not_strict(self._table)
         if has_code(error, error_codes.NOT_STRICT):
-            return not_strict(message.partition(" is not a strict table")[0])
+            return Invalid(f"{message}; nothing is written; {hint}, or {MIGRATE}")
         if has_code(error, error_codes.MISSING_ROW):
-            return missing_row(diagnostic(error, "detail"))
+            return missing_row(detail)
         if has_code(error, error_codes.INVALID_CALL):
-            return Invalid(f"{message}; nothing is written; {diagnostic(error, 'hint')}")
+            return Invalid(f"{message}; nothing is written; {hint}")
+        if has_code(error, error_codes.UNKNOWN_SCHEMA) and not self._has_begun:
+            return Invalid(f"{message}; the block has not run; name the table as the database spells it")
         if has_code(error, error_codes.BUSY):
-            return Busy(f"{message}; nothing is written; try again later", lock=diagnostic(error, "detail"))
+            return Busy(f"{message}; nothing is written; try again later", lock=detail)
+        if has_code(error, error_codes.READ_ONLY) and self._has_begun and self.database.refuses_late_writes:
+            return _write_without_setup(applied=self._block.has_committed or None)
         return None
 
     def _rows(self) -> Iterator[dict[str, Any]]:
@@ -102,9 +113,8 @@ class PostgresSteps(Steps):
 
     def _refuse_own_turn(self, rows: Sequence[dict[str, Any]]) -> None:
         """Raise if the block around this one has its turn in this database, where we would wait for it for ever."""
-        call = json.dumps({"rows": rows, "wait_ms": 1, "on_commit": "allow"})
         try:
-            self.database.execute(self._statement("begin_work"), [call])
+            self._call("begin_work", rows=rows, wait_ms=1, on_commit="allow")
         except Exception as error:
             if has_code(error, error_codes.BUSY):
                 raise nested_block(diagnostic(error, "detail")) from error
@@ -113,19 +123,22 @@ class PostgresSteps(Steps):
     def _judge(self, rows: Sequence[dict[str, Any]]) -> None:
         """Raise if the tables refuse these rows to their locks. It tries an advance, and undoes it."""
         self.database.execute("SAVEPOINT fencepost_judged")
-        self.database.execute(self._statement("advance_rows"), [json.dumps({"rows": rows, "shares_lease": False})])
+        self._call("advance_rows", rows=rows, shares_lease=False)
         self.database.execute("ROLLBACK TO SAVEPOINT fencepost_judged")
+
+    def _call(self, name: str, **call: object) -> Any:
+        return self.database.execute(self._statement(name), [_json(call)])[0][0]
 
     def _call_after_work(self, name: str) -> Any:
         """Call a function, but first warn or raise if the block has ended its transaction."""
         statement = self._statement(name)
         transaction = self.database.transaction
+        has_written = False
         if self._block.setup:  # a later transaction lacks its search path, and might not find the function
-            ((status,),) = self.database.execute(STATUS, [transaction])
+            ((status, has_written),) = self.database.execute(_STATUS_AND_WRITES, [transaction])
         else:
-            ((status, result),) = self.database.execute(
-                _IF_IN_PROGRESS.format(statement), [self._advanced, transaction]
-            )
+            query = _IF_IN_PROGRESS.format(statement)
+            ((status, result),) = self.database.execute(query, [self._advanced, transaction])
             if status == "in progress":
                 return result
         if status == "aborted":
@@ -135,11 +148,29 @@ class PostgresSteps(Steps):
                 applied=None,  # the block may have committed a later transaction
             )
         if status == "committed":
+            if has_written:
+                raise _write_without_setup(applied=True)
+            if self.database.refuses_late_writes:  # the check locks rows
+                self.database.execute("COMMIT AND CHAIN; SET TRANSACTION READ WRITE")
             self._note_end(is_commit=True)
         return self.database.execute(statement, [self._advanced])[0][0]
 
     def _statement(self, name: str) -> str:
         return SHARED[name].replace("$1", "%s").replace("{schema}", self._schema)
+
+
+def _json(call: object) -> str:
+    """A database with the encoding SQL_ASCII cannot convert an escaped character."""
+    return json.dumps(call, ensure_ascii=False)
+
+
+def _write_without_setup(*, applied: bool | None) -> Invalid:
+    return Invalid(
+        "the block has written after its own commit or rollback, where the settings of `setup` have ended, so the "
+        "write could reach another tenant; it is rolled back, but what the block has committed before stays; "
+        "leave the commit to `fenced`, or use a block for each transaction",
+        applied=applied,
+    )
 
 
 class Found(NamedTuple):

@@ -39,6 +39,8 @@ class Database(abc.ABC):
 
     transaction = 0
     """On PostgreSQL, the id of the work's transaction."""
+    refuses_late_writes = False
+    """Whether the transactions that the block begins by itself are read-only."""
     on_commit = "allow"
     """What PostgreSQL does if the block commits by itself. An ORM's test may go on in an outer transaction."""
 
@@ -74,9 +76,12 @@ class Database(abc.ABC):
     def was_rolled_back(self, value: bool) -> None:
         self._connection_attributes[_ROLLED_BACK] = value
 
-    def defer(self, statement: str) -> bool:
-        """Send a statement in the request of the next one, and return True, if the library allows that."""
-        return False
+    def has_connection(self) -> bool:
+        """Return False if the work has given the connection back to its pool. Another thread asks this."""
+        return True
+
+    def discard(self) -> None:  # noqa: B027
+        """Give up a connection whose socket we have shut down, if its rollback would replace the work's exception."""
 
     def wait(self, call: _native.Call) -> Any:
         """Wait for a call to the store, as this connection waits for its server."""

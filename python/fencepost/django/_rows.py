@@ -44,6 +44,10 @@ class Connected(Database):
         found = [each for table, key, keys in self._find(rows) for each in by_keys(self, table, key, keys, column)]
         return touch_all(self, found, mode, fences)
 
+    def has_connection(self) -> bool:
+        """See `Database`."""
+        return not self.connection.closed_in_transaction
+
     def in_transaction(self) -> bool:
         """Return whether a transaction is open."""
         return bool(self.connection.in_atomic_block or not self.connection.autocommit)

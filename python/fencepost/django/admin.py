@@ -17,6 +17,7 @@ from django.http import HttpResponseRedirect
 
 import fencepost
 from fencepost._runtime.options import Span
+from fencepost._runtime.private_names import private
 from fencepost.django._forms import merging
 from fencepost.django.transactions import bypass, fenced
 
@@ -129,12 +130,13 @@ class FencedAdmin(BypassAdmin):
             # ATOMIC_REQUESTS may have begun transactions on other databases, and `fenced` checks this one.
             with self.locks.several(rows, wait=self.lock_wait, in_transaction=True) as lease:
                 # Another holder may have deleted an object meanwhile. The view reports that.
-                with fenced(lease, rows, column=self.fence_column, missing_ok=True):
+                with fenced(lease, rows, column=self.fence_column, missing_ok=True, wait=self.lock_wait):
                     written = super()._write(request, view, objects)
                 response = written
         except (fencepost.Busy, fencepost.Lost, fencepost.Stale, fencepost.Unavailable, fencepost.Invalid) as error:
             if response is None:
-                getattr(getattr(request, "_messages", None), "_queued_messages", []).clear()  # the view's "was changed"
+                queue = messages.get_messages(request)  # it has the view's "was changed"
+                (private(queue, "_queued_messages", "a failed change also shows as saved") or []).clear()
                 self.message_user(request, f"Nothing was saved: {error}", messages.ERROR)
         return response or HttpResponseRedirect(request.get_full_path())
 

@@ -7,14 +7,16 @@ import functools
 from collections.abc import Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, router, transaction
+from django.db import DEFAULT_DB_ALIAS, DatabaseError, connections, transaction
 
 from fencepost._once.json_values import Codec, Plain
 from fencepost._runtime.options import Span
+from fencepost._runtime.private_names import private
 from fencepost._sql.advisory_locks import Request, outside_transaction
 from fencepost._sql.fenced_blocks import Block, Leases
 from fencepost._sql.fenced_outcomes import holding
 from fencepost._sql.fenced_overlaps import taking_turn
+from fencepost._sql.fenced_waits import RowWait
 from fencepost._sql.once_steps import DEFAULT_TABLE, TransactionOnce, create_table, without_loop
 from fencepost._sql.once_steps import Options as OnceOptions
 from fencepost._sql.strict_tables import failed_transaction, note_error, open_transaction, related_rows
@@ -95,6 +97,7 @@ def fenced(
     column: str = "fence",
     missing_ok: bool = False,
     setup: Callable[[Any], object] | None = None,
+    wait: Span | None = None,
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
@@ -108,6 +111,9 @@ def fenced(
 
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
+    If another transaction has a named row locked, the block waits until the request's `wait` is over, but at least 1 s,
+    and then raises `Busy`. With a lease, pass `wait` here instead.
+
     A row that doesn't exist cannot carry a fence, so naming one raises `MissingRow` unless you set `missing_ok`.
 
     `setup` runs first in each of the block's transactions, and gets a cursor. Use it for `SET LOCAL` of a tenant, a
@@ -118,8 +124,10 @@ def fenced(
         with connections[_alias(block.rows[0])].cursor() as cursor:
             return setup(cursor)
 
+    row_wait = RowWait(lease, wait)
     with holding(lease) as held:
-        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
+        prepare = setup and functools.partial(set_up, setup)
+        block = Block(lease, held, (rows, *more), column, missing_ok, prepare, row_wait)
         with taking_turn(block), _run(block):
             yield
 
@@ -159,21 +167,22 @@ def _run(block: Block) -> Iterator[None]:
             note_error(database.connection, error)
             raise
 
-    with block.explaining(_is_row_gone):
-        block.advance(lambda: _outermost_transaction(database, block))
+    atomic = functools.partial(_outermost_transaction, database, block)
+    with block.explaining(_is_row_gone), block.running(atomic, atomic):
         for some in block.rows:
-            some._result_cache = None  # it was read before the fence
-        with _outermost_transaction(database, block) as databases:
-            block.begin(databases)
-            with database.connection.execute_wrapper(checking_commit):
-                yield
-            if database.connection.needs_rollback:
-                raise block.fail(failed_transaction())
-            block.check()
+            if private(some, "_result_cache", "a named QuerySet can keep rows from before the lock") is not None:
+                some._result_cache = None
+        with database.connection.execute_wrapper(checking_commit):
+            yield
+        if transaction.get_rollback(database.connection.alias):
+            raise block.fail(failed_transaction())
+        block.check()
 
 
 @contextlib.contextmanager
 def _outermost_transaction(database: Connected, block: Block) -> Iterator[list[Connected]]:
+    if not (database.connection.in_atomic_block or transaction.get_autocommit(database.connection.alias)):
+        raise open_transaction()  # Django would not commit
     # The transaction of a `TestCase` goes on. With the fence, the test could write what production cannot.
     with contextlib.ExitStack() as ends:
         ends.enter_context(database.restoring(database.in_transaction))
@@ -181,16 +190,15 @@ def _outermost_transaction(database: Connected, block: Block) -> Iterator[list[C
             ends.enter_context(transaction.atomic(database.connection.alias, durable=True))
         except RuntimeError as nested:
             raise open_transaction() from nested
-        if not database.connection.commit_on_exit:
-            raise open_transaction()  # autocommit is off, so Django would not commit
         yield [database] * len(block.rows)
 
 
 def _is_row_gone(error: Exception) -> bool:
-    return isinstance(error, DatabaseError) and "did not affect any rows" in str(error)  # no class before Django 6
+    """Return whether Django itself has raised the error, as it does for a `save` that finds no row."""
+    return isinstance(error, DatabaseError) and error.__cause__ is None
 
 
 def _alias(rows: Any) -> str:
     if not hasattr(rows, "query"):
         raise Invalid(f"a {type(rows).__name__} names no rows; pass a QuerySet such as `Order.objects.filter(pk=42)`")
-    return str(rows._db or router.db_for_write(rows.model))
+    return str(rows.select_for_update().db)  # the database for writes

@@ -23,6 +23,7 @@ from fencepost._sql.advisory_locks import Request, outside_transaction
 from fencepost._sql.fenced_blocks import Block, Leases
 from fencepost._sql.fenced_outcomes import holding, holding_async, without_cancellation
 from fencepost._sql.fenced_overlaps import taking_turn, taking_turn_async
+from fencepost._sql.fenced_waits import RowWait
 from fencepost._sql.once_steps import DEFAULT_TABLE, TransactionOnce, create_statement, create_table, without_loop
 from fencepost._sql.once_steps import Options as OnceOptions
 from fencepost._sql.strict_tables import failed_transaction, open_transaction
@@ -107,7 +108,7 @@ def transaction_lock(
     session = _blocking(session, "await transaction_lock_async(…)")
     # The turn also covers the flush and the reload, since a call that failed there would keep its lock.
     with Turn(id(session)) as turn:
-        wait_for(turn)
+        wait_for(turn, session, model)
         if turn.was_queued and not session.in_transaction():
             raise outside_transaction("wait for this call before you commit or roll back")
         connection = connection_of(session, model)
@@ -261,6 +262,7 @@ def fenced(
     column: str = "fence",
     missing_ok: bool = False,
     setup: Callable[[Any], object] | None = None,
+    wait: Span | None = None,
 ) -> Iterator[None]:
     """Run the block as a transaction that an older holder of the lock cannot interfere with.
 
@@ -275,6 +277,9 @@ def fenced(
 
     For several locks together, pass `{name: rows, …}` as `rows`. For several leases, pass `{lease: rows, …}` alone.
 
+    If another transaction has a named row locked, the block waits until the request's `wait` is over, but at least 1 s,
+    and then raises `Busy`. With a lease, pass `wait` here instead.
+
     A row that does not exist has no fence. A query without rows raises `MissingRow`, unless you set `missing_ok`.
 
     `setup` runs first in each of the block's transactions, and gets the session or connection. Use it for `SET LOCAL`
@@ -282,8 +287,10 @@ def fenced(
     """
     session = _blocking(session, "async with fenced_async(…)")
     _refuse_open_transaction(session)
+    row_wait = RowWait(lease, wait)
     with holding(lease) as held:
-        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(setup, session))
+        prepare = setup and functools.partial(setup, session)
+        block = Block(lease, held, (rows, *more), column, missing_ok, prepare, row_wait)
         with taking_turn(block), _run(session, block):
             yield
 
@@ -297,6 +304,7 @@ async def fenced_async(
     column: str = "fence",
     missing_ok: bool = False,
     setup: Callable[[Any], Awaitable[object]] | None = None,
+    wait: Span | None = None,
 ) -> AsyncIterator[None]:
     """The same as `fenced`, for asyncio. It awaits `setup`, and loads the session's earlier objects anew."""
     unscoped = _unscoped(session)
@@ -308,8 +316,10 @@ async def fenced_async(
             raise Invalid("`setup` has awaited no statement; the block has not run; define it with `async def`")
         await_only(result)
 
+    row_wait = RowWait(lease, wait)
     async with holding_async(lease) as held:
-        block = Block(lease, held, (rows, *more), column, missing_ok, setup and functools.partial(set_up, setup))
+        prepare = setup and functools.partial(set_up, setup)
+        block = Block(lease, held, (rows, *more), column, missing_ok, prepare, row_wait)
         with contextlib.ExitStack() as during_commit:
             async with taking_turn_async(block), _entered(unscoped, lambda inner: _run(inner, block, reloading=True)):
                 yield
@@ -449,24 +459,24 @@ def _run(session: Session | sa.Connection, block: Block, *, reloading: bool = Fa
     if isinstance(session, Session):
         warn_of_filters(session)
     loaded = loaded_attributes(session) if reloading and isinstance(session, Session) else []
-    with block.explaining(lambda error: isinstance(error, (StaleDataError, ObjectDeletedError))):
-        block.advance(lambda: _transaction_of_advance(session, block))
-        with _transaction(session, block) as databases:
-            transaction = session.get_transaction()
-            block.begin(databases)
-            if isinstance(session, Session):
-                session.flush()  # what `setup` may have changed
-                session.expire_all()  # also with `expire_on_commit=False`: they were read before the fence
-            if reloading and isinstance(session, Session):
-                reload(session, loaded)
-            elif isinstance(session, Session) and not any(each.connection.dialect.is_async for each in databases):
-                check_locking_queries(session)
-            with _checking_commits(block, databases):
-                yield
-            if transaction and transaction.is_active:
-                block.check(session.flush if isinstance(session, Session) and has_changes(session) else None)
-            elif isinstance(session, Session) and not session.is_active:  # a flush has failed
-                raise block.fail(failed_transaction())
+    with (
+        block.explaining(lambda error: isinstance(error, (StaleDataError, ObjectDeletedError))),
+        block.running(lambda: _transaction_of_advance(session, block), lambda: _transaction(session, block)) as used,
+    ):
+        transaction = session.get_transaction()
+        if isinstance(session, Session):
+            session.flush()  # what `setup` may have changed
+            session.expire_all()  # also with `expire_on_commit=False`: they were read before the fence
+        if reloading and isinstance(session, Session):
+            reload(session, loaded)
+        elif isinstance(session, Session) and not any(each.connection.dialect.is_async for each in used):
+            check_locking_queries(session)
+        with _checking_commits(block, used):
+            yield
+        if transaction and transaction.is_active:
+            block.check(session.flush if isinstance(session, Session) and has_changes(session) else None)
+        elif isinstance(session, Session) and not session.is_active:  # a flush has failed
+            raise block.fail(failed_transaction())
 
 
 @contextlib.contextmanager
@@ -508,11 +518,19 @@ def _checking_commits(block: Block, databases: Sequence[Connected]) -> Iterator[
                 with contextlib.suppress(Exception):
                     connection.connection.rollback()
             raise
+        finally:
+            stop_watching()
+
+    def stop_watching(*_: object) -> None:
+        """The connection is about to return to its pool."""
+        if block.watch:
+            block.watch.stop()
 
     def check_statement(_connection: object, _cursor: object, statement: str, *_: object) -> None:
         block.check_before(statement)
 
     events: dict[str, Any] = {"commit": check, "prepare_twophase": check, "before_cursor_execute": check_statement}
+    events.update(rollback=stop_watching, rollback_twophase=stop_watching)
     with contextlib.ExitStack() as listeners:
         for connection in connections:
             for event, listener in events.items():

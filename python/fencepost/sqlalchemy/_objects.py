@@ -12,14 +12,12 @@ from sqlalchemy import orm
 from sqlalchemy.orm import InstanceState, Mapper, Session
 from sqlalchemy.sql import visitors
 
-from fencepost._locking.leases import logger
+from fencepost._runtime.private_names import log_once
 from fencepost._sql.strict_tables import batches
 from fencepost.sqlalchemy._rows import EAGER, matching
 
 Attributes = list[tuple[Any, set[str]]]
 """Objects, each with the names of some attributes."""
-
-log_once = functools.cache(logger.warning)
 
 
 def loaded_attributes(session: Session) -> Attributes:

@@ -11,6 +11,7 @@ from sqlalchemy.orm.util import AliasedInsp
 
 from fencepost import _native
 from fencepost._runtime.native_calls import run, run_async
+from fencepost._sql.drivers import with_numbered_markers
 from fencepost._sql.postgres_steps import Found, entries_of
 from fencepost._sql.row_keys import Keys, touch_all
 from fencepost._sql.strict_tables import Database, Mode, batches, note_error, related_rows
@@ -37,7 +38,7 @@ class Connected(Database):
     def execute(self, sql: str, values: Sequence[object] | None = None) -> Sequence[Sequence[Any]]:
         """Run a statement, and return its rows."""
         if values and self.connection.dialect.paramstyle == "numeric_dollar":
-            sql %= tuple(f"${number}" for number, _ in enumerate(values, 1))
+            sql = with_numbered_markers(sql, values)
         options = {"no_parameters": values is None}  # a driver would otherwise take each `%` for a parameter
         with self.connection.exec_driver_sql(sql, None if values is None else tuple(values), options) as result:
             return result.all() if result.returns_rows else ()
@@ -63,6 +64,11 @@ class Connected(Database):
             for batch in batches(keys)
         ]
         return touch_all(self, found, mode, fences)
+
+    def discard(self) -> None:
+        """See `Database`."""
+        if not self.connection.closed:
+            self.connection.invalidate()
 
     def wait(self, call: _native.Call) -> Any:
         """Wait for a call to the store, without blocking the event loop of an asyncio driver."""

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import functools
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, TypeVar
 from weakref import WeakSet
@@ -194,14 +193,14 @@ def acquire(connection: sa.Connection, request: Request) -> None:
             _execute(connection, statement).close()
         return str(_execute(connection, last).scalar())
 
-    request.acquire_through(driver, send, wait_for, Style(":key_{}", takes_scripts))
+    request.acquire_through(driver, send, lambda turn: wait_for(turn, connection), Style(":key_{}", takes_scripts))
 
 
-def wait_for(turn: Turn) -> None:
-    """Wait without blocking the event loop, if this code runs below `run_sync`."""
+def wait_for(turn: Turn, session: Session | sa.Connection, model: type | None = None) -> None:
+    """Wait without blocking the event loop, if the driver is for asyncio and this code thus runs below `run_sync`."""
     if turn.was_queued:
-        current = getattr(sys.modules.get("greenlet"), "getcurrent", object)()
-        await_only(turn.wait_async()) if hasattr(current, "__sqlalchemy_greenlet_provider__") else turn.wait()
+        bound = session.get_bind(model) if isinstance(session, Session) else session
+        await_only(turn.wait_async()) if bound.dialect.is_async else turn.wait()
 
 
 @contextlib.contextmanager

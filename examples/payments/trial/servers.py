@@ -28,16 +28,16 @@ class Postgres:
         if os.getuid() == 0:  # PostgreSQL refuses to run as root
             os.chown(folder, 65534, 65534)
             self._options |= {"user": 65534, "group": 65534, "extra_groups": []}
-        initdb = [self._programs / "initdb", "--no-sync", "--auth=trust", "--username=shop", "data"]
+        initdb = [f"{self._programs}/initdb", "--no-sync", "--auth=trust", "--username=shop", "data"]
         subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **self._options)
-        self._process: subprocess.Popen[bytes] | None = None
+        self._process: subprocess.Popen[Any] | None = None
 
     def start(self) -> None:
         """Start the server, and wait until it accepts connections."""
-        words = [self._programs / "postgres", "-D", "data", "-F", "-h", "127.0.0.1", "-p", str(self._port), "-k", ""]
+        words = [f"{self._programs}/postgres", "-D", "data", "-F", "-h", "127.0.0.1", "-p", str(self._port), "-k", ""]
         with self._log.open("a") as log:
             self._process = subprocess.Popen(words, stderr=log, **self._options)
-        is_ready = [self._programs / "pg_isready", "--quiet", "--dbname", self.url]
+        is_ready = [f"{self._programs}/pg_isready", "--quiet", "--dbname", self.url]
         wait_until("PostgreSQL has started", lambda: subprocess.run(is_ready).returncode == 0)
 
     def crash(self) -> None:
@@ -48,7 +48,7 @@ class Postgres:
 
     def query(self, statement: str) -> list[list[str]]:
         """Return the rows."""
-        words = [self._programs / "psql", "-XAtq", "--dbname", self.url, "--command", statement]
+        words = [f"{self._programs}/psql", "-XAtq", "--dbname", self.url, "--command", statement]
         output = subprocess.check_output(words, text=True, timeout=PATIENCE_SECONDS)
         return [line.split("|") for line in output.splitlines()]
 

@@ -64,6 +64,13 @@ class Bank:
         yield
         await lease.release()
 
+    async def unseen(self) -> AsyncIterator[None]:
+        taking = asyncio.ensure_future(self.locks.aio.lock("a").acquire())
+        while not taking.done():  # noqa: ASYNC110, since nobody must wait for the task
+            await asyncio.sleep(0.01)
+        yield
+        await taking.result().release()
+
     def take(self) -> fencepost.Lease:
         return self.locks.lock("a", wait=30).acquire()
 
@@ -89,7 +96,7 @@ def bank(fencepost_store: MemoryStore, tmp_path: Path) -> Bank:
 
 
 @pytest.mark.parametrize("scope", ["request", "function"])
-@pytest.mark.parametrize("form", ["lock", "acquired", "shielded", "limited", "helped", "threaded"])
+@pytest.mark.parametrize("form", ["lock", "acquired", "shielded", "limited", "unseen", "helped", "threaded"])
 def test_a_dependency_keeps_its_lock_until_the_commit(bank: Bank, form: str, scope: Any) -> None:
     @bank.app.post("/")
     def deposit(

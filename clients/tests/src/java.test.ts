@@ -24,6 +24,10 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     assert(renewals > 0 && renewals < 100, `${renewals} requests`);
   });
 
+  it("java: the time that a restart takes counts towards the wait timeout (RestartChecks.waitTimeout)", async (test) => {
+    await (await setUp(test)).java("RestartChecks.waitTimeout");
+  });
+
   it("java: a batch of renewals that hangs costs no other lease (r1) (BatchChecks.hangingBatch)", async (test) => {
     const { servers, store, java } = await setUp(test);
     const drop = atFirst("renew", () => {});

@@ -91,7 +91,6 @@ record Acquisition<L extends Lease>(
         if (Thread.interrupted()) {
             throw new InterruptedException();
         }
-        fields.addProperty("wait", waitMs + "ms");
         Service service = endpoint.service();
         long timeoutMs = waitMs + extraTimeMs + Transport.TIMEOUT_MS;
         Request request = endpoint.requestToBegin(operation, fields, timeoutMs, service.newRequestId());
@@ -103,6 +102,8 @@ record Acquisition<L extends Lease>(
         activities.waits.add(cancelWait);
         try {
             activities.checkOpen();
+            long startMs = endpoint.transport.awaitStart(service, timeoutMs);
+            fields.addProperty("wait", Math.max(waitMs - startMs, Math.min(waitMs, MIN_WAIT_MS)) + "ms");
             Reply reply = endpoint.send(request);
             L lease = leaseOf.apply(reply);
             if (lease != null) {

@@ -95,6 +95,11 @@ final class PrivateService implements Service {
     }
 
     @Override
+    public void awaitStart(long timeoutMs) throws IOException, InterruptedException {
+        awaitProcess(timeoutMs);
+    }
+
+    @Override
     public Response send(Request request, byte[] body) throws IOException, InterruptedException {
         if (Thread.interrupted()) {
             throw new InterruptedException();

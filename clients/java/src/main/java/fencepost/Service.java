@@ -15,6 +15,9 @@ interface Service {
     /** Returns an id by which a request can be cancelled, and which no other client of the service can guess. */
     String newRequestId();
 
+    /** Returns when the service can take a request, which for a private one may mean starting it again. */
+    default void awaitStart(long timeoutMs) throws IOException, InterruptedException {}
+
     /**
      * Sends a request, and waits for its response. An interrupt ends the request, unless that has an id:
      * that could lose a grant that is on its way, so the request goes on, and the call throws {@link Abandoned}.

@@ -69,6 +69,17 @@ final class Transport {
         }
     }
 
+    /** Returns how long the service has needed to start. */
+    long awaitStart(Service service, long timeoutMs) throws InterruptedException {
+        Stopwatch began = new Stopwatch();
+        try {
+            service.awaitStart(timeoutMs);
+            return began.elapsedMs();
+        } catch (IOException error) {
+            throw unreachable(service, error);
+        }
+    }
+
     Reply read(Service service, Request request, Response response) {
         hasConnected = true;
         hasReplied = true;

@@ -20,7 +20,7 @@ def test_the_example_of_a_primitive_runs_without_warnings(primitive: str) -> Non
 
 
 @pytest.mark.parametrize("store", ["directory", "redis"])
-def test_two_copies_of_the_readmes_program_take_turns(tmp_path, store, redis_url):
+def test_two_copies_of_the_readmes_program_take_turns(tmp_path: Path, store: str, redis_url: str) -> None:
     url = f"file:{tmp_path}/locks" if store == "directory" else redis_url
     (tmp_path / "shop.py").write_text(examples("../README.md")[0][1].replace("file:/var/tmp/shop-locks", url))
     command = "python shop.py & python shop.py; wait"

@@ -136,7 +136,7 @@ def test_a_library_that_no_work_uses_stays_unpatched(order: str) -> None:
         members = [each for owner in modules + classes for each in vars(owner).values()]
         functions = [each for each in members if type(each) is types.FunctionType]
         assert len(functions) > 1000
-        ours = [each for each in functions if each.__globals__["__name__"].startswith("fencepost")]
+        ours = [each for each in functions if each.__globals__.get("__name__", "").startswith("fencepost")]
         assert not ours, ours
     """)
 

@@ -7,7 +7,6 @@ A wait without a limit is certain to hang if the code around it holds the lock, 
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections import Counter
 from collections.abc import Sequence
@@ -16,7 +15,15 @@ from types import FrameType
 from weakref import ref
 
 from fencepost import _native
-from fencepost._runtime.callers import EXCLUSIVE, Caller, Share, callers_of_this_loop, current_caller, stack
+from fencepost._runtime.callers import (
+    EXCLUSIVE,
+    Caller,
+    Share,
+    callers_of_this_loop,
+    current_caller,
+    running_loop,
+    stack,
+)
 from fencepost._runtime.user_warnings import warn
 from fencepost.errors import Invalid
 
@@ -126,7 +133,7 @@ def refuse_deadlock(client: _native.Client, name: str, share: Share, advice: str
 
 def refuse_blocked_holder(client: _native.Client, name: str, share: Share, *, is_kept_by_loop: bool = False) -> None:
     """Raise if a blocking wait for this lock without a limit would stop the task that has to release it."""
-    if asyncio._get_running_loop() is None:
+    if running_loop() is None:
         return
     blocks = [hold for caller in callers_of_this_loop() for hold in holds_of(caller, client, name) if hold._is_block]
     if is_kept_by_loop or is_blocked(client, share, blocks):

@@ -20,6 +20,7 @@ from weakref import WeakKeyDictionary
 
 from fencepost._checks.open_transactions import UNLESS_NO_ROWS, Framework, Transaction, Work
 from fencepost._frameworks import django_connections
+from fencepost._runtime.callers import running_loop
 from fencepost._runtime.native_calls import run
 from fencepost._runtime.private_names import private
 from fencepost.errors import Invalid, Lost
@@ -134,11 +135,11 @@ def _in_blocks() -> list[Any]:
 
 
 def _ask_sync_caller() -> _Question | None:
-    if "django.db" not in sys.modules or asyncio._get_running_loop() is None:
+    if "django.db" not in sys.modules or running_loop() is None:
         return None
     executor = django_connections.executor_of_sync_caller()
-    if executor is None or getattr(executor, "_broken", False):  # a task can outlive the call
-        return None
+    if executor is None or private(executor, "_broken", "a lock in a task may be refused by mistake"):
+        return None  # a task can outlive the call
     if executor not in _questions:
         with contextlib.suppress(RuntimeError):  # the call has just returned, or this is its own thread
             _questions[executor] = _Question(executor.submit(_in_this_thread), time.monotonic() + _SECONDS_TO_ANSWER)

@@ -13,6 +13,8 @@ from collections.abc import Iterator
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
+from fencepost._runtime.private_names import private
+
 _finished_requests: WeakSet[Any] = WeakSet()
 _work_of_requests: WeakKeyDictionary[Any, WeakSet[asyncio.Task[Any]]] = WeakKeyDictionary()
 
@@ -23,14 +25,16 @@ def of_this_thread() -> list[Any]:
     settings = getattr(sys.modules.get("django.conf"), "settings", None)
     if not (hasattr(connections, "close_all") and getattr(settings, "configured", False)):
         return []
-    # `connections[alias]` would load the driver of a database that this thread does not use.
-    return list(filter(None, (getattr(connections._connections, alias, None) for alias in connections)))
+    if sys.modules["django"].VERSION < (4, 1):
+        return list(connections.all())
+    return list(connections.all(initialized_only=True))  # the others could need a driver that is missing
 
 
 def executor_of_sync_caller() -> Any:
     """Return what runs the queries of this task in the thread that has called `async_to_sync`, or None."""
     bridge = getattr(sys.modules.get("asgiref.sync"), "AsyncToSync", None)
-    return getattr(getattr(bridge, "executors", None), "current", None)
+    executors = bridge and private(bridge, "executors", "a lock in a coroutine may end before its caller's commit")
+    return getattr(executors, "current", None)
 
 
 def close_broken() -> None:
@@ -72,7 +76,7 @@ def return_to_pool_after(work: asyncio.Task[Any]) -> None:
 
 def _current_request() -> object | None:
     bridge = getattr(sys.modules.get("asgiref.sync"), "SyncToAsync", None)
-    context = getattr(bridge, "thread_sensitive_context", None)
+    context = bridge and private(bridge, "thread_sensitive_context", "work can keep its request's pooled connections")
     return context.get(None) if context else None
 
 

@@ -5,7 +5,6 @@ We refer to them only weakly, so that the garbage collector can still end a sess
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import sys
 from collections.abc import Callable
@@ -14,6 +13,7 @@ from weakref import WeakKeyDictionary, WeakSet, WeakValueDictionary, ref
 
 from fencepost import _native
 from fencepost._checks.open_transactions import Transaction
+from fencepost._runtime.callers import running_loop
 from fencepost._runtime.native_calls import run, run_async
 from fencepost.errors import Lost
 
@@ -132,7 +132,7 @@ def _reporting(method: Callable[..., None], name: str) -> Callable[..., None]:
 
 def _wait(call: _native.Call) -> Any:
     """Let the event loop go on, if this is the commit of an `AsyncSession`."""
-    if "greenlet" in sys.modules and asyncio._get_running_loop():
+    if "greenlet" in sys.modules and running_loop():
         from sqlalchemy import exc, util
 
         with contextlib.suppress(exc.MissingGreenlet):

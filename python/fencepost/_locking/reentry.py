@@ -17,7 +17,7 @@ from fencepost._checks.open_transactions import Request, frameworks, is_answered
 from fencepost._locking import keepers
 from fencepost._locking.keepers import Keeper, LockKeeper, logger
 from fencepost._runtime import waiting_tasks
-from fencepost._runtime.callers import current_caller
+from fencepost._runtime.callers import current_caller, running_loop
 from fencepost._runtime.options import Deadline, Span
 from fencepost._runtime.turns import Turn
 from fencepost.errors import Busy, Invalid
@@ -64,7 +64,7 @@ class Entry:
     def is_kept_by_loop(self) -> bool:
         """Return whether one of the locks waits for a commit of the event loop that runs in this thread."""
         tasks = [each.committer() for each in self._overlapping() if each.is_kept]
-        return any(isinstance(each, asyncio.Task) and each.get_loop() is asyncio._get_running_loop() for each in tasks)
+        return any(isinstance(each, asyncio.Task) and each.get_loop() is running_loop() for each in tasks)
 
     def watch_for_lender(self) -> Callable[[], bool] | None:
         """Return a test for a task that waits in the store. Its sibling may leave the lock to their parent's commit."""

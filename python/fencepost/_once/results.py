@@ -24,6 +24,9 @@ from fencepost.errors import Invalid
 
 KEY_IS_FREE = "the key is free, and a retry repeats all that the work has done"
 _FIX_CODEC = "in `codec=(to_json, from_json)`, the first function must return plain data, which the second gets back"
+# Other context managers than those of these decorators, such as files, can be results of work that has run.
+_DECORATORS: list[Any] = [contextlib.contextmanager, contextlib.asynccontextmanager]
+_GENERATOR_MANAGERS = tuple(type(decorator(list)()) for decorator in _DECORATORS)
 
 
 def finish(work: Callable[[], object], async_form: str) -> object:
@@ -135,7 +138,7 @@ def _listed(result: object) -> object:
     """Run a generator that has not begun, or an iterator such as `map`."""
     if is_observable(result):
         raise Invalid(f"the work is an Observable, which has not run; {KEY_IS_FREE}; call its `run()` in the work")
-    if isinstance(result, contextlib._GeneratorContextManagerBase):
+    if isinstance(result, _GENERATOR_MANAGERS):
         raise Invalid(f"the work is a context manager, which has not run; {KEY_IS_FREE}; enter it in the work")
     if inspect.isgenerator(result):
         is_new = inspect.getgeneratorstate(result) == inspect.GEN_CREATED and not inspect.isawaitable(result)

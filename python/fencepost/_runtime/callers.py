@@ -87,9 +87,17 @@ def has_ended(runner: Any) -> bool:
     return not runner.is_alive() if isinstance(runner, threading.Thread) else bool(runner.dead)
 
 
+def running_loop() -> asyncio.AbstractEventLoop | None:
+    """Return the event loop that runs in this thread, if there is one."""
+    try:
+        return asyncio.get_running_loop()
+    except RuntimeError:
+        return None
+
+
 def running() -> object:
     """Return the task that runs now, or else the greenlet or thread."""
-    loop = asyncio._get_running_loop()
+    loop = running_loop()
     if task := loop and asyncio.current_task(loop):
         return task
     current_greenlet = getattr(sys.modules.get("greenlet"), "getcurrent", None)

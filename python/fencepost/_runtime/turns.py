@@ -13,6 +13,7 @@ from collections.abc import Callable, Hashable
 from typing import ClassVar
 
 from fencepost import _os
+from fencepost._runtime.callers import running_loop
 from fencepost._runtime.greenlets import current_hub
 
 # In seconds. A waiter also wakes this often by itself, so that it can look for a reason to give up.
@@ -34,7 +35,7 @@ class Turn:
 
     def __init__(self, *keys: Hashable) -> None:
         self._keys = keys
-        self._loop = asyncio._get_running_loop()
+        self._loop = running_loop()
         self._wake: Callable[[], object] = lambda: None
         with self._guard:
             for key in keys:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import functools
 import sys
 import warnings
@@ -12,6 +11,7 @@ from typing import Any, NamedTuple
 
 from fencepost import _native
 from fencepost._masking import masked
+from fencepost._runtime.callers import running_loop
 from fencepost._runtime.options import Span
 from fencepost.errors import LockWarning, ResultWarning
 
@@ -40,7 +40,7 @@ def warn_after_work(message: str, work: Callable[[], object]) -> None:
 
 def warn_of_blocked_loop(wait: Span | None) -> None:
     """Warn if a coroutine makes a blocking call with this wait timeout."""
-    if asyncio._get_running_loop() is not None and (wait is None or _native.seconds(wait) > 0):
+    if running_loop() is not None and (wait is None or _native.seconds(wait) > 0):
         warn("this wait blocks the event loop, including any task that holds the lock; use `locks.aio` instead")
 
 

@@ -9,7 +9,6 @@ is the whole query; comparing the members before and after, which takes each row
 
 from __future__ import annotations
 
-import contextlib
 from collections.abc import Iterator
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -18,6 +17,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import Load, LoaderCriteriaOption, RelationshipProperty, Session
 
 from fencepost._frameworks.sqlalchemy_writes import session_of
+from fencepost._runtime.private_names import log_once
 from fencepost._runtime.user_warnings import warn
 
 _filtered: WeakKeyDictionary[Session, set[tuple[RelationshipProperty[Any], bool]]] = WeakKeyDictionary()
@@ -43,10 +43,21 @@ def warn_of_filters(session: Session) -> None:
 
 @sa.event.listens_for(sa.Engine, "after_cursor_execute")
 def _note_filters(connection: object, _cursor: object, _sql: str, _values: object, context: Any, _many: bool) -> None:
-    # It runs for each statement of the program, so a change in SQLAlchemy must not make it raise.
-    with contextlib.suppress(AttributeError, LookupError, TypeError):
-        if (options := context.invoked_statement._with_options) and (session := session_of(connection)) is not None:
+    query = getattr(context, "invoked_statement", None)
+    if not isinstance(query, sa.Executable) or (session := session_of(connection)) is None:
+        return
+    try:
+        if options := query._with_options:
             _filtered.setdefault(session, set()).update(_filters_in(options))
+    except (
+        AttributeError,
+        LookupError,
+        TypeError,
+    ):  # the user's statement must not fail because of us
+        log_once(
+            "this version of SQLAlchemy keeps loader options in an unknown way, so a lock may drop the filter of a "
+            "loaded relationship without a warning; upgrade fencepost"
+        )
 
 
 def _filters_in(options: Any) -> Iterator[tuple[RelationshipProperty[Any], bool]]:

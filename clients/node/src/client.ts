@@ -256,7 +256,7 @@ export class Fencepost implements AsyncDisposable {
    *
    * @throws FencepostError with the code `other-payload` if the key was already used with another `payload`. In a web
    * service, answer with the error's {@link FencepostError.httpStatus | httpStatus}, if it has one.
-   * @throws InvalidRequestError inside the work of `fenced` or `transactionOnce`, unless you set `inTransaction`.
+   * @throws InvalidRequestError if the work of `fenced` or `transactionOnce` awaits it, unless you set `inTransaction`.
    */
   once<T>(key: string, options: OnceOptions, work: Work<Lease, T>): Promise<Jsonified<T>>;
   async once<T>(key: string, first: OnceOptions, second?: Work<Lease, T>): Promise<Jsonified<T>> {

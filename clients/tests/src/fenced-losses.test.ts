@@ -1,6 +1,7 @@
 // A fenced transaction whose lease is lost frees its rows, although its work is still pending.
 
 import assert from "node:assert/strict";
+import { once } from "node:events";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Database, Lease } from "fencepost";
@@ -99,6 +100,17 @@ describe("fenced after a loss", { concurrency: 3, timeout: 600_000 }, () => {
       (_, text) => client.query(text),
       () => client.query("SELECT pg_sleep(600)"),
     );
+  });
+
+  it("node: after a loss, a statement of pg rejects, since an exception in a listener would end the process", async (test) => {
+    const { locks, pool, service } = await openShop(test);
+    let outcome: unknown;
+    const call = locks.fenced(pool, ORDER, SHORT, async (tx, { signal }) => {
+      await Promise.all([once(signal, "abort"), ask(service, "/break", ORDER.lock, {})]);
+      outcome = await tx.query(INSERT).catch((error) => error.code);
+    });
+    await assert.rejects(call, LOST);
+    assert.equal(outcome, "lost");
   });
 
   it("node: a leader's stop leaves its transaction alone, and a loss after the stop frees its rows", async (test) => {

@@ -1,7 +1,7 @@
 // The adapter for `pg`, and the parts of it that the libraries on top of `pg` share.
 
 import type { EventEmitter } from "node:events";
-import { failure } from "../../errors.js";
+import { failure, LeaseLostError } from "../../errors.js";
 import { Turns } from "../../runtime/turns.js";
 import { findServerError } from "../server-errors.js";
 import { IS_OUTSIDE } from "../sql.js";
@@ -108,8 +108,10 @@ export function lendPg(client: PgClient, admit: Admit, isLent = () => true): PgC
     } catch (refusal) {
       // Our caller may be another callback of pg, where an exception would end the process.
       const callback = args.find((each) => typeof each === "function");
-      if (!callback) throw refusal;
-      return queueMicrotask(() => callback(refusal));
+      if (callback) return queueMicrotask(() => callback(refusal));
+      // A loss is no mistake of the caller, so the statement fails as it would on a closed connection.
+      if (refusal instanceof LeaseLostError && !Object(args[0]).submit) return Promise.reject(refusal);
+      throw refusal;
     }
     // A cursor that stayed open would hold up our next statement for ever, and so keep the lock.
     const cursor = args[0] as Cursor | undefined;

@@ -1,18 +1,20 @@
 //! A lock as one value, for stores that can only read a value and replace it if it is still the one that they read.
 //!
 //! [`Record`] has the rules: who gets the lock, who waits, which fence comes next. Each operation is a function from
-//! one state to the next. It needs the server's time and nothing else. A store that implements [`Records`] has the
+//! one state to the next. It needs the server's time, and sends nothing. A store that implements [`Records`] has the
 //! operations of its contract from [`records`].
 //!
 //! # Design
 //!
 //! **A hand-over is an offer,** which lasts for [`CONFIRM_WITHIN`], and 25 ms longer for each further waiter that gets
 //! the lock with it. The waiter confirms it by its next claim, so the grant counts from a request that the waiter
-//! itself has sent (T1), and a dead waiter delays the others by that time.
+//! itself has sent (T1), and a dead waiter delays the others by that time. `missed_offers.rs` keeps these delays from
+//! adding up.
 
 mod format;
 mod invariants;
 mod lines;
+mod missed_offers;
 pub mod records;
 pub mod waiters;
 
@@ -325,8 +327,9 @@ impl Record {
             // deadline.
             hold.expires = hold.expires.min(now.after(Duration::from_millis(hold.ttl)));
         }
-        self.holders.retain(|hold| hold.expires > now.ms());
         self.waiters.retain(|waiter| waiter.lasts > now.ms());
+        self.note_missed_offers(now);
+        self.holders.retain(|hold| hold.expires > now.ms());
         self.serve(now)
     }
 

@@ -9,7 +9,8 @@
 //! **The server cuts and joins bytes.** The row's version proves that they are those which the client has read.
 //! Rejected: the functions for JSON, each of which parses the whole queue, and some once for each element.
 //!
-//! **A change that reaches beyond the front counts as a conflict,** and the next try reads more.
+//! **A change that reaches beyond the front counts as a conflict,** and the next try reads more. After a missed
+//! offer, the client reads the whole queue, since the other waiters of that process can be anywhere in it.
 
 use std::sync::LazyLock;
 
@@ -107,6 +108,10 @@ impl<'a> Excerpts<'a> {
                 return client.up_to_date(seen).await;
             }
             if let Some((seen, cut)) = parse(row, sent, owner)? {
+                if cut.is_some() && reach < WHOLE && seen.record.has_missed_offer(seen.now) {
+                    *self.reach.lock() = WHOLE;
+                    continue;
+                }
                 *self.last.lock() = cut;
                 return client.up_to_date(seen).await;
             }

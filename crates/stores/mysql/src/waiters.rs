@@ -10,7 +10,7 @@ use fencepost_core::{
     name::LockName,
     owner::Owner,
     record::{
-        CONFIRM_WITHIN,
+        CONFIRM_WITHIN, Now,
         records::Seen,
         waiters::{self, REFRESH_EVERY},
     },
@@ -23,6 +23,8 @@ use crate::{cut::Cut, liveness_lock::LivenessLock, pause::Joined, statements::Ve
 const AT_FRONT: u32 = 3;
 /// How much later it does so for each further one.
 const DEFER_FOR_EACH: Duration = Duration::from_millis(20);
+/// The longest such delay after a missed offer. All waiters before this one may then be those of one dead process.
+const MAX_DEFER_AFTER_OFFER: Duration = Duration::from_millis(300);
 
 type Common = waiters::Waiters<Version, Progress>;
 
@@ -228,9 +230,11 @@ impl Waiters {
     /// If a lease or an offer ends unused, the waiters at the front pass the lock on. Those further back step in later:
     /// all at once, they would keep the next waiter from confirming its own offer.
     fn plan_look(&self, name: &LockName, seen: &Seen<Version>) {
+        let next_end = Now::exact(seen.now.after(seen.record.ends_in(seen.now)).saturating_mul(1000));
+        let longest = if seen.record.has_missed_offer(next_end) { MAX_DEFER_AFTER_OFFER } else { CONFIRM_WITHIN };
         let is_in_doubt = self.with(name, |lock| {
             if lock.version() == seen.version.as_ref() {
-                lock.defer(DEFER_FOR_EACH.saturating_mul(lock.own.ahead.saturating_sub(AT_FRONT)).min(CONFIRM_WITHIN));
+                lock.defer(DEFER_FOR_EACH.saturating_mul(lock.own.ahead.saturating_sub(AT_FRONT)).min(longest));
             }
             lock.own.is_in_doubt
         });
@@ -310,7 +314,7 @@ mod tests {
         claim::{Claim, Claimant, Holding, Patience},
         clock::{ManualClock, Sent},
         limits::Ttl,
-        record::{Now, Record},
+        record::Record,
     };
 
     use super::*;

@@ -101,6 +101,10 @@ async fn look_for_all(client: &Client) {
 
         let now = client.clock.now();
         next = now.after(backoff.pause().max(now.since(began))); // a slow server is asked less often
+        let due = client.waiters.next_due();
+        if due > now {
+            next = next.min(due); // nobody else may pass the lock on when an offer ends
+        }
     }
 }
 

@@ -15,6 +15,9 @@
 //! table, with a write every few seconds for each waiting client; `pg_stat_activity`, which copies the state of every
 //! session.
 //!
+//! **A client that misses an offer gets a roll call** (`call_roll` in `queue.sql`), since a frozen client keeps that
+//! lock. Unless it answers, its other waiters are passed over too, and keep their places for ten seconds.
+//!
 //! **Two numbers identify a client's advisory lock.** The first is the number of our table in the database, so no other
 //! schema uses it, and no other program that follows the same custom. The second is random for leases. For
 //! `mode=session` it comes from a counter in `state`, which repeats after a billion: a random number could repeat that

@@ -237,8 +237,19 @@ impl Claims {
         state.waiters.values().filter(|entry| entry.queued).for_each(|entry| entry.waiter.wake(Notice::ClaimAgain));
     }
 
-    /// Handles a message: one letter, and an owner token or the hash of a cell's key.
+    /// Makes all heartbeats due, since a roll call does not name its lock.
+    fn answer_roll_call(&self) {
+        let state = &mut *self.state.lock();
+        let now = self.clock.now();
+        state.locks.keys().for_each(|name| state.heartbeats.set(name, now));
+        self.advance_alarm(state);
+    }
+
+    /// Handles a message: a roll call, or one letter and an owner token or the hash of a cell's key.
     pub(crate) fn receive(&self, message: &[u8]) {
+        if message == b"q" {
+            return self.answer_roll_call();
+        }
         let Ok(text) = std::str::from_utf8(message) else { return };
         if let Some(hash) = text.strip_prefix('c') {
             return self.cells.ring(hash);

@@ -10,8 +10,9 @@
 //! **A hand-over counts only after the waiter has confirmed it.** The release writes the owner token of the first
 //! waiter for one second and sends it a message. The waiter renews on condition of that owner token, and its lease
 //! counts from before that request (T1). A waiter that is dead or out of reach is passed over; a paused one delays the
-//! next by that second. Rejected: waking all waiters to race for the key. Also rejected: sending the confirmation of the
-//! client's own oldest waiter along with a release. That gains a tenth at best, and nothing among several clients.
+//! next by that second, and its client then loses its other places unless it answers a roll call (`queue.lua`).
+//! Rejected: waking all waiters to race for the key. Also rejected: sending the confirmation of the client's own oldest
+//! waiter along with a release. That gains a tenth at best, and nothing among several clients.
 
 mod heartbeat;
 mod listener;

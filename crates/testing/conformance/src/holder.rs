@@ -106,7 +106,8 @@ impl Holder {
         self.acquired(name).await;
     }
 
-    async fn start_acquiring_as(&mut self, name: &str, ttl: Duration, mode: Mode) {
+    /// Begins to take a lock as reader, or permits.
+    pub async fn start_acquiring_as(&mut self, name: &str, ttl: Duration, mode: Mode) {
         self.order(&Order::Acquire { name: name.to_owned(), ttl_ms: millis(ttl), mode }).await;
     }
 

@@ -27,6 +27,7 @@ pub mod pruning;
 pub mod read_write;
 pub mod renewal;
 pub mod several;
+pub mod silent_clients;
 pub mod takeover;
 pub mod time;
 pub mod waiting;

@@ -8,7 +8,8 @@ use crate::{os, process::Process, secret::masked};
 
 /// The host, process and user behind a holder or a waiter, so that people can find it.
 ///
-/// This is only for display, apart from [`process`](Claimant::process) and [`session`](Claimant::session).
+/// This is only for display, apart from [`process`](Claimant::process) and [`session`](Claimant::session). Some stores
+/// also use the host and the process id to pass over all waiters of a process that no longer answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Claimant {
     /// The host's name.
@@ -27,6 +28,8 @@ pub struct Claimant {
 const PROCESS: &str = "fencepost.process";
 /// The label that names the session which a claim ends with.
 const SESSION: &str = "fencepost.session";
+/// The label of a waiter whose process has missed an offer, and loses its places if it misses this waiter's too.
+const LAST_CHANCE: &str = "fencepost.last_chance";
 /// The label with the TTL of a lease that `fencepost serve` has granted to a client that renews it.
 pub const SERVICE_TTL_LABEL: &str = "fencepost.ttl";
 /// The label of a lease of `fencepost serve` that the service ends by its own clock, even if a client extends it in the
@@ -61,7 +64,26 @@ impl Claimant {
         self.labels.extend(session.map(|session| (SESSION.to_owned(), session)));
     }
 
-    /// A copy for display, without the labels that name the process and the session.
+    /// Whether both have the same host and process id. The process id 0 stands for an unknown process.
+    pub(crate) fn is_same_process(&self, other: &Self) -> bool {
+        self.pid != 0 && self.pid == other.pid && self.host == other.host
+    }
+
+    pub(crate) fn is_this_process(&self) -> bool {
+        self.pid == std::process::id() && self.host == os::host_name()
+    }
+
+    pub(crate) fn is_last_chance(&self) -> bool {
+        self.label(LAST_CHANCE).is_some()
+    }
+
+    pub(crate) fn mark_as_last_chance(&mut self) {
+        if !self.is_last_chance() {
+            self.labels.push((LAST_CHANCE.to_owned(), "yes".to_owned()));
+        }
+    }
+
+    /// A copy for display, with only the labels that the caller attached.
     pub fn without_process(&self) -> Self {
         Self { labels: self.own_labels().cloned().collect(), ..self.clone() }
     }
@@ -71,9 +93,9 @@ impl Claimant {
         self.labels.iter().rfind(|(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// Returns the labels that the caller attached, without those for the process and the session.
+    /// Returns the labels that the caller attached, without those that the client or the store has added.
     pub fn own_labels(&self) -> impl Iterator<Item = &(String, String)> {
-        self.labels.iter().filter(|(key, _)| key != PROCESS && key != SESSION)
+        self.labels.iter().filter(|(key, _)| ![PROCESS, SESSION, LAST_CHANCE].contains(&key.as_str()))
     }
 }
 

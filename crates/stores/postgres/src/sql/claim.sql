@@ -132,6 +132,9 @@ BEGIN
             END IF;
         END IF;
         IF l.owner = a_owner OR NOT fencepost.is_held_alone(l) THEN
+            IF l.owner <> a_owner AND fencepost.is_offer(l.since, l.ttl, l.expires_at) THEN
+                PERFORM fencepost.call_roll(l, l.client);
+            END IF;
             l.owner := NULL; -- ended, and overwritten by the grant that follows
         END IF;
 

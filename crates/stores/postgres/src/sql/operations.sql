@@ -237,7 +237,8 @@ BEGIN
     WHERE c.ctid = (
         SELECT q.ctid FROM fencepost.claims AS q
         WHERE q.namespace = a_namespace AND q.name = a_name AND q.ticket >= held.first_ticket ORDER BY q.ticket LIMIT 1
-    ) AND NOT (c.holds OR c.shared OR c.in_session) AND c.permits IS NULL AND fencepost.is_alive(c.client)
+    ) AND NOT (c.holds OR c.shared OR c.in_session) AND c.permits IS NULL AND c.missing IS NULL
+      AND fencepost.is_alive(c.client)
     RETURNING c.ticket, c.owner, c.ttl, c.client, c.claimant INTO waiter;
     IF NOT FOUND THEN
         RETURN false;
@@ -305,6 +306,9 @@ BEGIN
         IF l.owner IS NULL THEN
             l := fencepost.serve(l);
         ELSIF NOT fencepost.is_held_alone(l) THEN
+            IF fencepost.is_offer(l.since, l.ttl, l.expires_at) THEN
+                PERFORM fencepost.call_roll(l, l.client);
+            END IF;
             l := fencepost.pass_on(l);
         END IF;
     END IF;
@@ -365,9 +369,11 @@ BEGIN
     END LOOP;
 END $$;
 
--- The state of each claim, and how long its lock is still held. It writes nothing. The states are 'held', 'queued'
--- (behind a holder), 'free' (queued, and `settle` has work: the lock has no holder, one of several holders has expired,
--- or the first waiter fits beside them), 'taken' (another client holds the lock) and 'gone' (no client does).
+-- The state of each claim, and how long its lock is still held. The states are 'held', 'queued' (behind a holder), 'free'
+-- (queued, and `settle` has work: the lock has no holder, one of several holders has expired, or the first waiter fits
+-- beside them), 'taken' (another client holds the lock) and 'gone' (no client does).
+--
+-- It writes only to answer a roll call, in case the client has not got that message or does not know it.
 CREATE OR REPLACE FUNCTION fencepost.look(
     a_namespace text, a_names text[], a_owners bytea[], OUT place bigint, OUT became text, OUT left_ms bigint
 ) RETURNS SETOF record LANGUAGE plpgsql AS $$
@@ -376,6 +382,7 @@ DECLARE
     c     fencepost.claims;
     held  boolean;
     due   boolean;
+    own   record;
 BEGIN
     -- A pooler can move a client's connection to a standby, which may lack a grant.
     IF pg_is_in_recovery() THEN
@@ -404,14 +411,17 @@ BEGIN
                 END LOOP;
             END IF;
         END IF;
+        SELECT q.ctid AS id, q.holds, q.missing, fencepost.is_live(q) AS is_live INTO own FROM fencepost.claims AS q
+        WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i];
+        IF own.missing IS NOT NULL THEN
+            PERFORM set_config('synchronous_commit', 'off', true); -- as for the place itself
+            -- It must not wait, since it locks the rows in another order than other functions do.
+            UPDATE fencepost.claims AS q SET missing = NULL
+            WHERE q.ctid = (SELECT n.ctid FROM fencepost.claims AS n WHERE n.ctid = own.id FOR NO KEY UPDATE SKIP LOCKED);
+        END IF;
         became := CASE
-            WHEN l.owner = a_owners[i] AND held THEN 'held'
-            WHEN EXISTS (SELECT FROM fencepost.claims AS q
-                         WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i]
-                           AND fencepost.is_live(q)) THEN 'held'
-            WHEN EXISTS (SELECT FROM fencepost.claims AS q
-                         WHERE q.namespace = a_namespace AND q.name = a_names[i] AND q.owner = a_owners[i]
-                           AND NOT q.holds) -- an offer that has ended is no place in the queue
+            WHEN l.owner = a_owners[i] AND held OR own.is_live THEN 'held'
+            WHEN NOT own.holds -- an offer that has ended is no place in the queue
                 THEN CASE WHEN held AND NOT due THEN 'queued' ELSE 'free' END
             WHEN held THEN 'taken'
             ELSE 'gone'

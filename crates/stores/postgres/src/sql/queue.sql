@@ -126,9 +126,36 @@ CREATE OR REPLACE FUNCTION fencepost.end_of_offer(since timestamptz, ttl bigint)
     SELECT since + least(ttl, 1000) * interval '1 millisecond'
 $$;
 
--- Whether a waiter would learn of its turn: its client listens, or has polled recently.
+-- Whether a waiter would learn of its turn: its client listens, or has polled recently, and has answered any roll call.
 CREATE OR REPLACE FUNCTION fencepost.in_reach(c fencepost.claims) RETURNS boolean LANGUAGE sql AS $$
     SELECT CASE WHEN c.client IS NULL THEN c.seen_until > clock_timestamp() ELSE fencepost.is_alive(c.client) END
+        AND (c.missing IS NULL OR c.missing > clock_timestamp())
+$$;
+
+-- Asks a client that has missed an offer whether it is still there, since the connection of a frozen client stays open.
+-- Its other waiters are out of reach unless it answers within half a second, so they don't get an offer each (W1).
+-- `announce`, `look` and a claim all count as an answer. A null client stands for all that poll.
+--
+-- The waiters stay in reach until then, because a live client misses an offer too if nobody polls that waiter's future,
+-- and its other waiters must keep their order (W3).
+CREATE OR REPLACE FUNCTION fencepost.call_roll(l fencepost.locks, a_client integer) RETURNS void LANGUAGE plpgsql AS $$
+BEGIN
+    UPDATE fencepost.claims AS c SET missing = clock_timestamp() + interval '500 milliseconds'
+    WHERE c.ctid = ANY (ARRAY(
+        SELECT q.ctid FROM fencepost.claims AS q
+        WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND NOT q.holds
+          AND q.client IS NOT DISTINCT FROM a_client AND q.missing IS NULL
+        ORDER BY q.ticket FOR NO KEY UPDATE SKIP LOCKED -- whoever has locked a row is answering
+    ));
+    IF FOUND AND a_client IS NOT NULL THEN
+        PERFORM pg_notify('fencepost_' || a_client, 'q');
+    END IF;
+END $$;
+
+-- Whether a grant was an offer that nobody has confirmed. A confirmation moves its end beyond one TTL from its start.
+CREATE OR REPLACE FUNCTION fencepost.is_offer(since timestamptz, ttl bigint, expires_at timestamptz) RETURNS boolean
+LANGUAGE sql AS $$
+    SELECT expires_at <= since + ttl * interval '1 millisecond'
 $$;
 
 -- The first waiter that is in reach. The caller, `asks`, counts as in reach.
@@ -149,7 +176,8 @@ BEGIN
             EXIT;
         ELSIF c.missing IS NULL THEN
             UPDATE fencepost.claims AS q SET missing = clock_timestamp()
-            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner;
+            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner
+              AND q.seen_until = c.seen_until; -- unless its client has just announced it
         ELSIF c.missing < clock_timestamp() - interval '10 seconds' THEN
             DELETE FROM fencepost.claims AS q
             WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner;
@@ -270,7 +298,8 @@ BEGIN
         SELECT q.client INTO c.client FROM fencepost.claims AS q
         WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket = c.ticket AND q.owner = c.owner FOR UPDATE;
     END IF;
-    l := fencepost.grant_to(l, c, fencepost.end_of_offer(clock_timestamp(), c.ttl));
+    -- During a roll call, the offer ends with the time for the answer.
+    l := fencepost.grant_to(l, c, least(fencepost.end_of_offer(clock_timestamp(), c.ttl), c.missing));
     IF c.client IS NOT NULL THEN
         unused := fencepost.notify_offer(c.client, c.owner);
     END IF;
@@ -363,12 +392,22 @@ CREATE OR REPLACE FUNCTION fencepost.without_the_dead(l fencepost.locks) RETURNS
 DECLARE
     living integer;
     until  timestamptz;
+    silent integer; -- a client that has missed an offer
 BEGIN
     UPDATE fencepost.claims AS q SET expires_at = clock_timestamp() + q.ttl * interval '1 millisecond'
     WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND q.holds AND NOT q.in_session
       AND q.expires_at > clock_timestamp() + q.ttl * interval '1 millisecond';
-    DELETE FROM fencepost.claims AS q
-    WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND q.holds AND NOT fencepost.is_live(q);
+    FOR silent IN
+        WITH ended AS (
+            DELETE FROM fencepost.claims AS q
+            WHERE q.namespace = l.namespace AND q.name = l.name AND q.ticket >= l.first_ticket AND q.holds
+              AND NOT fencepost.is_live(q)
+            RETURNING q.client, fencepost.is_offer(q.since, q.ttl, q.expires_at) AS was_offer
+        )
+        SELECT DISTINCT ended.client FROM ended WHERE ended.was_offer
+    LOOP
+        PERFORM fencepost.call_roll(l, silent);
+    END LOOP;
     SELECT count(*), min(CASE WHEN q.in_session THEN '-infinity' ELSE q.expires_at END) INTO living, until
     FROM fencepost.holders(l.namespace, l.name, l.first_ticket) AS q;
     IF l.readers <> living OR l.readers_until IS DISTINCT FROM until THEN

@@ -67,7 +67,7 @@ CREATE TABLE fencepost.claims (
     client     integer,                                       -- is notified of its turn; null for a waiter that polls
     in_session boolean     NOT NULL DEFAULT false,            -- the grant lasts as long as the client's connection
     seen_until timestamptz NOT NULL,                          -- until when a waiter that polls counts as alive
-    missing    timestamptz,                                   -- since when it was found out of reach
+    missing    timestamptz,                                   -- from when it counts as out of reach
     claimant   text        NOT NULL,
     PRIMARY KEY (namespace, name, ticket),
     UNIQUE (namespace, name, owner)

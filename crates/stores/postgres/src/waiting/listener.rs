@@ -30,6 +30,8 @@ pub(crate) const CHECK_EVERY: Duration = Duration::from_secs(2);
 /// How often the task polls where no message comes: behind a pooler, and for a holder with `mode=session`, whose death
 /// sends none.
 pub(crate) const POLL_EVERY: Duration = Duration::from_millis(200);
+/// The message that asks a client whether it is still there, because it has missed an offer.
+const ROLL_CALL: &str = "q";
 
 /// The finding that a pooler makes waiters poll.
 pub(crate) fn pooler() -> Finding {
@@ -161,6 +163,11 @@ async fn keep_checking(client: &Arc<Client>, session: &Arc<Session>, outage: &mu
 /// Reads a message: one letter and the first half of an owner token, or the mark of a cell. Half an owner token is
 /// enough to find it here, and not enough to act in its name.
 fn read_message(client: &Client, message: &Message) {
+    if message.payload() == ROLL_CALL {
+        client.claims.announce_all_again();
+        client.claims.changed.notify_one();
+        return;
+    }
     let Some((letter, digits)) = message.payload().split_at_checked(1) else { return };
     let Some(prefix) = owner_prefix(digits) else { return };
     match letter {

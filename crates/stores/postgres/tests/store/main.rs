@@ -25,6 +25,7 @@ mod planted;
 mod pooler;
 mod pruning;
 mod restored;
+mod roll_calls;
 mod rows;
 mod schemas;
 mod session;

@@ -35,6 +35,8 @@ async fn w3_a_release_leaves_the_same_rows_by_either_function() {
         ("UPDATE fencepost.claims SET in_session = true", false),
         ("UPDATE fencepost.claims SET client = NULL", false),
         ("UPDATE fencepost.claims SET client = 2 WHERE ticket = 1", false),
+        ("UPDATE fencepost.claims SET missing = now() WHERE ticket = 1", false),
+        ("UPDATE fencepost.claims SET missing = now() + interval '1 minute'", false),
         ("DELETE FROM fencepost.claims", false),
     ] {
         // The end of the connection rolls each transaction back.

@@ -66,6 +66,7 @@ local function expel_lapsed(lock)
     if #owner == 40 then
       local ends = end_of(record)
       if ends <= now then
+        call_roll(record)
         remove_holder(lock, owner, record)
       elseif ends < lock.earliest then
         lock.earliest, lock.sample = ends, owner
@@ -110,6 +111,7 @@ local function read_lock(value)
   }
   if lock.queued then
     lock.left = end_of(value) - now
+    if lock.left <= 0 and lock.owner ~= NOBODY then call_roll(value) end
   else
     lock.left = redis.call('PTTL', LOCK)
     if lock.left == -1 then
@@ -220,8 +222,8 @@ local function first_in_reach(caller, lock, passed)
     if #owners == 0 then return nil end
     for _, owner in ipairs(owners) do
       local waiter = waiter_of(owner)
-      local alive = waiter and tonumber(redis.call('HGET', WAITERS, '@' .. waiter.channel) or 0) > now
-      if not alive then
+      if waiter then waiter.alive_for = tonumber(redis.call('HGET', WAITERS, '@' .. waiter.channel) or 0) - now end
+      if not waiter or waiter.alive_for <= 0 then
         leave_queue(owner, waiter)
       elseif not fits(waiter.want, lock) then
         return nil, true
@@ -239,10 +241,10 @@ local function first_in_reach(caller, lock, passed)
 end
 
 -- Hands the lock to a waiter, which must confirm it by a renewal. For a waiter that needs votes, "held since 0" marks
--- the record as a vote.
+-- the record as a vote. The offer ends no later than the client's heartbeat, which a roll call cuts short.
 local function hand_to(owner, waiter, lock)
   leave_queue(owner, waiter)
-  local left = math.min(PROVISIONAL_MS, waiter.ttl)
+  local left = math.min(PROVISIONAL_MS, waiter.ttl, waiter.alive_for)
   return (admit(lock, owner, waiter.want, left, waiter.ttl, waiter.votes and 0 or now, waiter.json))
 end
 

@@ -12,7 +12,8 @@
 -- Modes: 's' gets messages, 'p' polls; 'S' and 'P' the same for a waiter that needs votes of several servers, see
 -- quorum_claim.lua; in a cluster 'h' gets messages on a channel in the lock's slot, and 'b' messages that go to all
 -- nodes, each of which counts only its own receivers. Kinds of claim: 'x' exclusive, 'r' as a reader, '2/5' two of five
--- permits. A message is one letter and an owner token: 'g' the lock was handed to it, 'l' its lock was broken.
+-- permits. A message is one letter and an owner token: 'g' the lock was handed to it, 'l' its lock was broken. The
+-- message 'q' alone asks a client for a heartbeat.
 
 local LOCK, QUEUE, WAITERS = KEYS[1], KEYS[2], KEYS[3]
 
@@ -91,5 +92,29 @@ local function tell(owner, waiter)
   if waiter.mode == 'h' then command, channel = 'SPUBLISH', LOCK .. ':' .. channel end
   local receivers = tonumber(redis.pcall(command, channel, 'g' .. owner))
   return receivers and (receivers > 0 or waiter.mode == 'b')
+end
+
+-- Keeps a frozen client, which still receives messages, from getting an offer for each of its waiters (W1). `record` is
+-- that of a holder whose lease has ended. If it was an offer, the client gets half a second to send a heartbeat. A live
+-- one, which has only left a waiter's future unpolled, keeps its places and their order that way (W3). If it misses
+-- another offer without that heartbeat, it loses all its places, also those that hand_over.lua would not check.
+local function call_roll(record)
+  local ends, since = end_of(record), tonumber(record:sub(68, 81))
+  if since > 0 and ends - since > PROVISIONAL_MS then return end  -- a vote is held since 0
+  local readable, holder = pcall(cjson.decode, record:sub(82, (record:find('\n', 82, true) or 0) - 1))
+  local channel = readable and type(holder) == 'table' and holder.channel
+  local alive_until = type(channel) == 'string' and tonumber(redis.call('HGET', WAITERS, '@' .. channel))
+  if not alive_until or alive_until - ALIVE_MS >= ends then return end  -- it has no waiters, or has been heard since
+
+  go_on_when_full()
+  if alive_until <= now then
+    for _, owner in ipairs(redis.call('ZRANGE', QUEUE, '0', '-1')) do
+      local waiter = waiter_of(owner)
+      if waiter and waiter.channel == channel then leave_queue(owner, waiter) end
+    end
+  elseif alive_until > now + 500 then
+    redis.call('HSET', WAITERS, '@' .. channel, digits(now + 500))
+    redis.pcall('PUBLISH', channel, 'q')
+  end
 end
 

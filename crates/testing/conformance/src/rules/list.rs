@@ -280,6 +280,11 @@ rules! { $
         the_first_loss_is_the_loss_of_all: Client, Slow;
         senseless_lists_are_refused: Client;
     }
+    silent_clients {
+        w1_the_waiters_of_a_killed_client_are_passed_over_together: Store, Slow, ManyWaiters;
+        w1_the_waiters_of_a_frozen_client_are_passed_over_together: Store, Slow, ManyWaiters;
+        w3_a_forgotten_turn_costs_the_other_waiters_of_its_client_no_place: Store, Slow;
+    }
     takeover {
         o5_a_dead_process_keeps_no_lock_from_its_host: Store, Slow;
         o5_a_request_for_several_locks_releases_a_dead_holder_of_any: Store;

@@ -275,6 +275,7 @@ const SESSIONS: &[&str] = &[
     "o2_a_repeated_claim_answers_as_the_first",
     "w1_a_waiter_wakes_when_the_holder_dies",
     "w1_a_dead_waiter_is_passed_over",
+    "w1_the_waiters_of_a_killed_client_are_passed_over_together",
     "w3_first_come_first_served",
     "f2_the_fence_comes_with_the_grant",
     "a_writer_becomes_a_reader_without_a_gap",

@@ -21,7 +21,7 @@ use fencepost_core::{
 
 use self::{
     granting::{Step, grant_in_one_statement, is_exclusive, of},
-    queueing::{claim_by_record, enqueue, find_place, join, start_waiting},
+    queueing::{QueueStep, advance, claim_by_record, enqueue, start_waiting},
 };
 use crate::{
     batch,
@@ -170,7 +170,9 @@ async fn claim_by_statements(
     let name = claim.name();
     let may_join = matches!((step, patience), (Step::Take, Patience::Queue));
     let seems_busy = may_join && is_exclusive(claim) && client.choice.acts_busy(client.waiters.take_busy_hint(name));
-    if seems_busy && let Some(claimed) = client.in_last_line(name, boxed(join(client, claim))).await? {
+    if seems_busy
+        && let Some(claimed) = client.in_last_line(name, boxed(advance(client, claim, QueueStep::Join))).await?
+    {
         return Ok(claimed);
     }
 
@@ -178,7 +180,7 @@ async fn claim_by_statements(
         return Ok(Claimed::Granted(grant));
     }
     if let Step::Confirm = step
-        && let Some(claimed) = client.in_line(name, boxed(find_place(client, claim))).await?
+        && let Some(claimed) = client.in_line(name, boxed(advance(client, claim, QueueStep::FindPlace))).await?
     {
         return Ok(claimed);
     }

@@ -63,6 +63,14 @@ fn a_history_has_one_verdict_and_says_apart_whether_the_data_stayed_right() {
     let corrected = report(played.to_string());
     assert!(corrected.contains("**DOUBLE-GRANT, data safe**"), "{corrected}");
 
+    let (_, advice) = corrected.split_once("## What to do\n").expect(&corrected);
+    assert!(advice.contains("1. **Turn on fences for Redis.**") && !advice.contains(['<', '&']), "{advice}");
+    let matrix = corrected.lines().find(|line| line.starts_with("| scenario |")).unwrap();
+    assert!(matrix.contains("fence=clock"), "{corrected}");
+    for unrelated in ["./test --all", "Kubernetes", "Redlock", "reasons for a dash"] {
+        assert!(!corrected.contains(unrelated), "{corrected}");
+    }
+
     // The expected verdict does not excuse damaged data.
     let damaged = report(played.to_string().replace(".redis-fenced.", ".redis."));
     assert!(damaged.contains("expected DOUBLE-GRANT, data safe"), "{damaged}");

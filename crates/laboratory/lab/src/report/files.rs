@@ -7,7 +7,7 @@ use rustix::fs::{FlockOperation, flock};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    markdown::guarantees,
+    markdown::report,
     page::{page, picture},
 };
 use crate::{
@@ -204,7 +204,7 @@ fn write(cells: &[Cell], into: &Path) -> Result<(), String> {
         fs::write(into.join(name), text).map_err(|error| format!("{}: {error}", into.join(name).display()))
     };
     put("report.html", page(cells))?;
-    put("report.md", guarantees(cells))
+    put("report.md", report(cells))
 }
 
 fn summaries(dir: &Path, name: &str) -> Result<Vec<CellSummary>, String> {

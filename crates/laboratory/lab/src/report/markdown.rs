@@ -1,8 +1,12 @@
-//! Writes `docs/reference/fault-results.md`, without anything that differs from run to run.
+//! Writes results as Markdown: the report of a run, and `docs/reference/fault-results.md`, which has nothing that
+//! differs from run to run.
 
 use std::{collections::BTreeMap, fmt::Write};
 
-use super::table::{Row, grouped, not_played, table, titles};
+use super::{
+    advice,
+    table::{Row, grouped, not_played, table, titles},
+};
 use crate::{
     agent::Client,
     cell::Cell,
@@ -21,6 +25,17 @@ steps, its timeline and the source that it comes from, run `fencepost lab run NA
 The tests check these verdicts, and never retry a scenario. Kubernetes, S3 and Azure share their engine with Deno KV, so
 `./test --all` runs only `kleppmann-pause` on them, and `./release stores` runs the rest.
 
+";
+
+const REPORT_HEAD: &str = "\
+# What holds, and what breaks
+
+These scenarios ran on real servers with real processes, and report.html has the steps and the timeline of each. This
+report ends with [what to do](#what-to-do).
+
+";
+
+const RULE: &str = "\
 All stores are judged by the same rule. Your data stays right if the verdict is OK, BLOCKED or OVERLAP-FENCED, although
 even OK can include a wait that no lock could avoid. With OVERLAP, the data is at risk. After a DOUBLE-GRANT, it is safe
 only if the holders have different fences, so those results add either \"data safe\" or \"data at risk\".
@@ -54,17 +69,52 @@ const SCENARIOS: &str = "\
 A, B and C are client processes that share one lock and one resource, and A is the first to ask for the lock. The
 resource is a number behind a socket, and it rejects any fence that is older than one it has seen. In a list of verdicts,
 \"the others\" are the remaining set-ups that ran the scenario.
+";
 
+const SETTINGS: &str = "\
 Each client simulates a separate host, except in `killed-beside-others`. Redlock runs with `node_timeout=2s`, and with
 `restart_guard=0` except in `redlock-restart-guard`.
 ";
 
-/// The whole page.
+/// The manual's page about all stores and scenarios.
 pub fn guarantees(cells: &[Cell]) -> String {
-    let mut text = HEAD.to_owned();
+    let mut text = [HEAD, RULE].concat();
     verdicts(&mut text);
     matrix(&mut text, cells);
+    line(&mut text, SCENARIOS);
+    line(&mut text, SETTINGS);
     scenarios(&mut text, cells);
+    text
+}
+
+/// The report of a user's runs, which has only what they ran, side by side in one matrix.
+pub(super) fn report(cells: &[Cell]) -> String {
+    let mut text = [REPORT_HEAD, RULE].concat();
+    verdicts(&mut text);
+    line(&mut text, "## Matrix\n\nA verdict in **bold** puts the data at risk, and a dash means not tested.\n");
+    one_matrix(&mut text, cells.iter());
+    line(&mut text, "");
+    line(&mut text, SCENARIOS);
+    scenarios(&mut text, cells);
+    text + &from_html(&advice::what_to_do(cells).into_string())
+}
+
+/// Converts the few elements that the advice has, so that both reports give the same.
+fn from_html(html: &str) -> String {
+    let mut text = String::new();
+    for (tag, content) in html.split('<').filter_map(|piece| piece.split_once('>')) {
+        text += match tag.split(' ').next().unwrap_or_default() {
+            "h2" => "\n## ",
+            "/h2" => "\n\n",
+            "li" => "1. ",
+            "/li" => "\n",
+            "p" => "\n\n   ",
+            "strong" | "/strong" => "**",
+            "code" | "/code" => "`",
+            _ => "",
+        };
+        text += &content.replace("&lt;", "<").replace("&gt;", ">").replace("&quot;", "\"").replace("&amp;", "&");
+    }
     text
 }
 
@@ -166,7 +216,6 @@ fn result(cell: &Cell) -> String {
 }
 
 fn scenarios(text: &mut String, cells: &[Cell]) {
-    line(text, SCENARIOS);
     let (columns, matrix) = table(cells.iter().filter(|cell| is_general(cell)));
     let common = common(&columns, &matrix);
     let said_above =

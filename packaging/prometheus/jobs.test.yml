@@ -23,6 +23,19 @@ tests:
         exp_samples: [{ labels: 'ALERTS{alertname="FencepostJobRunsTooLong", alertstate="firing", name="report"}', value: 1 }]
       - { expr: ALERTS, eval_time: 50m }
 
+  - name: the restart of the only replica ends no alert, and the workers of a program may be added up
+    interval: 1m
+    input_series:
+      - { series: 'fencepost_job_failed{name="report", instance="old"}', values: "4x8 stale" }
+      - { series: 'fencepost_job_failed{name="report", instance="new"}', values: "_x12 4x5 0x5" }
+      - { series: fencepost_jobs_readable, values: "4x25" }
+    promql_expr_test:
+      - expr: ALERTS{alertname="FencepostJobFailed"}
+        eval_time: 10m
+        exp_samples: &failed [{ labels: 'ALERTS{alertname="FencepostJobFailed", alertstate="firing", name="report"}', value: 1 }]
+      - { expr: ALERTS, eval_time: 15m, exp_samples: *failed }
+      - { expr: ALERTS, eval_time: 20m }
+
   - name: a tick in the future alerts
     interval: 5m
     input_series:
@@ -59,7 +72,7 @@ tests:
         eval_time: 20m
         exp_alerts: &lost
           - exp_labels: { job: shop, name: lost }
-            exp_annotations: { summary: "The store has lost the records of lost, so its alerts are silent" }
+            exp_annotations: { summary: "The store has lost the records of lost, or no program has that job any more" }
       - { alertname: FencepostJobDisappeared, eval_time: 49h, exp_alerts: *lost }
       - { alertname: FencepostJobDisappeared, eval_time: 50h20m }
 
@@ -97,4 +110,4 @@ tests:
       - alertname: FencepostServiceDown
         eval_time: 10m
         exp_alerts:
-          - exp_annotations: { summary: "The service is down or refuses the scrape, so the alerts of jobs are silent" }
+          - exp_annotations: { summary: "The service or program is down or refuses the scrape, so the alerts of jobs are silent" }

@@ -22,6 +22,13 @@ use crate::{locked, monitoring};
 static SERIES: PerProcess<Mutex<IndexMap<Key, Arc<Series>>>> = PerProcess::new(Mutex::default);
 /// The child of a fork inherits this, as it inherits the hook.
 static HAS_HOOK: AtomicBool = AtomicBool::new(false);
+/// Whether the program has called `metrics()`.
+static WAS_READ: AtomicBool = AtomicBool::new(false);
+
+/// Whether the program uses its metrics. Until it does, those of its jobs are worth no requests to the store.
+pub(crate) fn is_in_use() -> bool {
+    HAS_HOOK.load(Relaxed) || WAS_READ.load(Relaxed)
+}
 
 /// Collects metrics from now on.
 pub(crate) fn install() {
@@ -32,6 +39,7 @@ pub(crate) fn install() {
 /// All metrics of this process, named as in Prometheus.
 #[pyfunction]
 pub(crate) fn metrics_now() -> BTreeMap<String, f64> {
+    WAS_READ.store(true, Relaxed);
     let mut values = BTreeMap::new();
     for (key, series) in locked(SERIES.get()).iter() {
         let labels: Vec<_> = key.labels().map(|label| format!("{}={:?}", label.key(), masked(label.value()))).collect();
@@ -41,7 +49,7 @@ pub(crate) fn metrics_now() -> BTreeMap<String, f64> {
         if series.kind == Kind::Histogram {
             values.insert(format!("{name}_count{{{labels}}}"), count);
             values.insert(format!("{name}_sum{{{labels}}}"), sum);
-        } else {
+        } else if !sum.is_nan() {
             values.insert(format!("{name}{{{labels}}}"), sum);
         }
     }
@@ -133,7 +141,12 @@ impl GaugeFn for Series {
     }
 
     fn set(&self, value: f64) {
-        self.add(|sum| value - sum);
+        // A difference would never recover from NaN, which stands for a gauge without a value.
+        let mut totals = locked(&self.totals);
+        totals.sum = value;
+        if HAS_HOOK.load(Relaxed) {
+            monitoring::post((self.number, value));
+        }
     }
 }
 

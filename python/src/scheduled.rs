@@ -14,7 +14,7 @@ use fencepost::{
     blocking,
     claim::Contention,
     clock::{BootClock, Clock, Moment, wall_unix_ms},
-    jobs::{Outcome, RETURNED_AFTER_STOP, Recording, STOPPED},
+    jobs::{Outcome, RETURNED_AFTER_STOP, Recording, STOPPED, WorkError},
     scheduler::{self, DueRun, Scheduled, SkipReason, TickBegun, TickTurn},
 };
 use pyo3::{IntoPyObjectExt, prelude::*};
@@ -69,6 +69,7 @@ struct Run {
     turn: TickTurn,
     lease: LeaseWatcher,
     stage: Stage,
+    error: Option<WorkError>,
 }
 
 enum Stage {
@@ -178,7 +179,7 @@ fn hand_over(
     let watcher = lease.watcher();
     let pause = locks.clock().now().since(acquired_at);
     let (lease, guard) = Lease::new(lease.into(), locks.capabilities().fence, store.clone());
-    (lease.after_pause(pause), TickRun::new(Run { turn, lease: watcher, stage: Stage::Claimed(guard) }))
+    (lease.after_pause(pause), TickRun::new(Run { turn, lease: watcher, stage: Stage::Claimed(guard), error: None }))
 }
 
 impl Schedule {
@@ -236,6 +237,14 @@ impl TickRun {
         }
     }
 
+    /// Notes the exception of the work, for the record that `finish` writes.
+    fn note_error(&self, type_name: &str, text: Option<&str>) {
+        let Some(run) = self.run.get() else { return };
+        if let Some(run) = &mut *locked(run) {
+            run.error = Some(WorkError::new(type_name, text));
+        }
+    }
+
     /// Returns whether a shutdown has to wait for the work, because it has started and nobody would repeat it.
     fn must_finish(&self) -> bool {
         let Some(run) = self.run.get() else { return false };
@@ -262,7 +271,7 @@ impl TickRun {
         let run = taken(&self.run).ok();
         let finish = async move {
             match run {
-                Some(Run { turn, lease, stage: Stage::Started(recording) }) if lease.check().is_ok() => {
+                Some(Run { turn, lease, stage: Stage::Started(recording), .. }) if lease.check().is_ok() => {
                     let _ = turn.finish(Outcome::Succeeded).await; // the caller gets the check's own error
                     let reason = "the work has run, but Fencepost has refused the way in which it ended";
                     recording.because(Some(reason)).finish(Outcome::Failed, None).await;
@@ -281,7 +290,7 @@ impl TickRun {
         let run = taken(&self.run).ok();
         let finish = async move {
             match run {
-                Some(Run { turn, lease, stage: Stage::Started(recording) }) if lease.check().is_ok() => {
+                Some(Run { turn, lease, stage: Stage::Started(recording), .. }) if lease.check().is_ok() => {
                     let reason = if has_returned { RETURNED_AFTER_STOP } else { STOPPED };
                     turn.finish_stopped(None, recording.because(Some(reason))).await;
                     Ok(())
@@ -314,6 +323,8 @@ impl Run {
             Ok(()) if succeeded => Outcome::Succeeded,
             Ok(()) => Outcome::Failed,
         };
+        let recording =
+            self.error.filter(|_| outcome == Outcome::Failed).into_iter().fold(recording, Recording::with_error);
         self.turn.finish_with_record(outcome, None, recording).await
     }
 }

@@ -25,7 +25,7 @@ use tokio::{task::JoinHandle, time::timeout};
 
 use crate::{
     call::{self, Call},
-    locked, os, sandbox,
+    locked, os, recorder, sandbox,
     spans::Span,
 };
 
@@ -161,6 +161,7 @@ impl Store {
         }
 
         let locks = builder.open().await?;
+        locks.jobs().report_only_if(recorder::is_in_use);
         if self.fenced {
             locks.clone().fenced()?;
         }

@@ -142,6 +142,11 @@ export interface ScheduleOptions extends Omit<AcquireOptions, "signal">, Repeati
    */
   succeedAfterStop?: boolean | undefined;
   /**
+   * Keeps the message of the work's error in the job's history, which otherwise names only the error's type. Every
+   * client of the store can read it, so leave this out if your errors may contain secrets.
+   */
+  keepError?: boolean | undefined;
+  /**
    * The longest time that a run may take. A run that hangs blocks all later ticks, and by default there is no limit.
    */
   maxHoldMs?: number | undefined;

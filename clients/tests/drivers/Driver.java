@@ -354,6 +354,7 @@ final class Driver extends Thread {
                 case "attempts" -> options.attempts(given.get(option).getAsInt());
                 case "retryPauseMs" -> options.retryPause(time(given, option));
                 case "allowedDelayMs" -> options.allowedDelay(time(given, option));
+                case "keepError" -> options.keepError();
                 case "succeedAfterStop" -> given.get(option).getAsBoolean() ? options.succeedAfterStop() : options;
                 default -> options;
             };

@@ -5,7 +5,8 @@ import { readFileSync, writeFileSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Cases, World } from "./case.js";
 import { Driver } from "./driver.js";
-import { ask, eventually, run, who } from "./servers.js";
+import { oneNearTick } from "./schedules.js";
+import { ask, eventually, read, run, who } from "./servers.js";
 
 /** The value of each series, by its name and labels without `fencepost_`. */
 type Scrape = Record<string, number>;
@@ -103,6 +104,55 @@ export const METRICS: Cases = {
     const rule_files = ["locks", "elections"].map((name) => resolve(`prometheus/${name}.yml`));
     const file = `${world.servers.folder}/alerts.json`;
     writeFileSync(file, JSON.stringify({ rule_files, tests: [{ interval: "1m", input_series, promql_expr_test }] }));
+    await run("promtool", ["test", "rules", file]);
+  },
+
+  async "the shipped alerts fire for a failed job across a restart, until another host has run its tick again"(world) {
+    const failed = 'job_failed{name="a"}';
+    const options = { cron: oneNearTick(), keepError: true };
+    const first = setUp(world);
+    const broken = first.client.start("schedule", first.target, "a", options);
+    const { tick } = await broken.expect("held");
+    const scrapes = [await first.scrape()];
+    broken.send({ do: "throw" });
+    await eventually(async () => (await first.scrape())[failed] === 1);
+    scrapes.push(await first.scrape());
+    const { runs } = await read<{ runs: { reason: string; stderr: string }[] }>(world.service, "/v1/jobs/a");
+    const [type, text] =
+      world.client.language === "node" ? ["Error", ""] : ["java.io.IOException", "java.io.IOException: "];
+    assert.deepEqual([runs[0]?.reason, runs[0]?.stderr], [`the work failed with ${type}`, `${text}Work`]);
+    first.client.process.kill("SIGKILL");
+
+    const second = setUp(world);
+    second.client.start("schedule", second.target, "a", options);
+    await eventually(async () => failed in (await second.scrape()));
+    scrapes.push(await second.scrape());
+
+    // The other host is a client of the shared service, and the only one that is awake to take the request.
+    second.client.process.kill("SIGSTOP");
+    const other = world.client.start("schedule", world.service, "a", { cron: options.cron });
+    const rerun = run(`${process.env.FENCEPOST}`, ["--store", world.store, "rerun-job", "a"]);
+    const again = await other.expect("held").finally(() => second.client.process.kill("SIGCONT"));
+    assert.equal(again.tick, tick);
+    other.end();
+    await rerun;
+    other.send({ do: "cancel" });
+    scrapes.push(await second.scrape());
+    assertHas(scrapes[3] ?? {}, { [failed]: 0, 'jobs_readable{store="Redis"}': 1 });
+
+    // Each scrape stands for ten minutes.
+    const values = (series: string) => scrapes.map((scrape) => `${scrape[series] ?? "_"} `.repeat(10)).join("");
+    const names = Object.keys(Object.assign({}, ...scrapes));
+    const input_series = names.map((name) => ({ series: `fencepost_${name}`, values: values(name).trim() }));
+    const alert = { labels: 'ALERTS{alertname="FencepostJobFailed",alertstate="firing",name="a"}', value: 1 };
+    const promql_expr_test = [[], [alert], [alert], []].map((exp_samples, place) => ({
+      expr: "ALERTS",
+      eval_time: `${place * 10 + 9}m`,
+      exp_samples,
+    }));
+    const tests = [{ interval: "1m", input_series, promql_expr_test }];
+    const file = `${world.servers.folder}/alerts.json`;
+    writeFileSync(file, JSON.stringify({ rule_files: [resolve("prometheus/jobs.yml")], tests }));
     await run("promtool", ["test", "rules", file]);
   },
 

@@ -15,6 +15,7 @@ export interface Options {
   retryPauseMs?: number;
   allowedDelayMs?: number;
   succeedAfterStop?: boolean;
+  keepError?: boolean;
 }
 
 /** Where a client connects. */

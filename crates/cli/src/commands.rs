@@ -27,6 +27,7 @@ mod pause_job;
 mod prune;
 mod release;
 mod renew;
+mod rerun_job;
 mod run;
 #[cfg(feature = "serve")]
 mod serve;
@@ -207,6 +208,13 @@ pub(crate) enum Subcommand {
     /// Resume a paused job, starting with its next scheduled time
     #[command(after_help = "Example: fencepost resume-job nightly-report")]
     ResumeJob(NamedJob),
+    /// Ask the hosts of a scheduled job to run its failed or missed tick again
+    ///
+    /// Use this after you have fixed the cause. One of the programs that have the job, in any language, runs it under
+    /// its lock and for the same scheduled time, even if it has no attempts left or is paused. `fencepost` waits for
+    /// the end of that run, whose success ends the alarm. The exit code is 79 if it fails, or 75 if no host begins it.
+    #[command(after_help = "Example: fencepost rerun-job nightly-report")]
+    RerunJob(rerun_job::RerunJob),
     /// Delete the history of a job that you have retired, so that it raises no more alerts
     #[command(after_help = "Example: fencepost forget-job nightly-report")]
     ForgetJob(NamedJob),
@@ -346,6 +354,7 @@ impl Subcommand {
             Self::Breaks(args) => breaks::list(global, &args),
             Self::PauseJob(args) => pause_job::pause(global, &args),
             Self::ResumeJob(named) => pause_job::resume(global, &named.name),
+            Self::RerunJob(args) => rerun_job::rerun(global, &args),
             Self::ForgetJob(named) => forget_job::forget(global, &named.name),
             Self::Prune(args) => prune::prune(global, &args),
             Self::Advise(args) => advise::advise(global, &args),

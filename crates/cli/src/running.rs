@@ -11,6 +11,7 @@ pub(crate) mod drain;
 pub(crate) mod guardian;
 pub(crate) mod history;
 mod kinds;
+pub(crate) mod origin;
 pub(crate) mod relay;
 mod start_failure;
 pub(crate) mod supervisor;

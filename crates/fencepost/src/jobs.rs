@@ -37,12 +37,16 @@ mod crontabs;
 mod detached;
 mod due;
 mod forgotten;
+mod gauges;
 mod health;
 mod listing;
 mod loaded;
 mod order;
+mod origin;
 mod recording;
 mod replaced;
+mod reporting;
+mod rerun;
 mod stderr;
 mod successes;
 pub(crate) mod tick_log;
@@ -60,8 +64,10 @@ use self::{asked::Asked, conflicts::Refusal, crontabs::Noted, loaded::Loaded, re
 pub use self::{
     conflicts::is_refusal,
     crontabs::CrontabNote,
+    gauges::{GAUGES, Gauge, Reading},
     health::{Health, Problem},
-    recording::{RETURNED_AFTER_STOP, Recording, RunNote, STOPPED},
+    origin::Origin,
+    recording::{MAX_ERROR_CHARS, RETURNED_AFTER_STOP, Recording, RunNote, STOPPED, WorkError},
     tick_log::Pause,
 };
 use crate::{
@@ -148,6 +154,10 @@ pub struct Job {
     #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
+    /// How the CLI started its last regular run. Older hosts drop it too.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     /// From the tick log: how many more runs the last tick that has begun may have.
     #[doc(hidden)]
     #[serde(skip)]
@@ -188,9 +198,18 @@ pub struct Run {
     /// Why it was stopped, or some other note for a human reader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// The last lines of its stderr, if it has failed and [kept them](Recording::with_stderr).
+    /// The last lines of its stderr, if it has failed and [kept them](Recording::with_stderr), or the text of its error
+    /// with [`keep_error`](crate::scheduler::Scheduled::keep_error).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stderr: Option<String>,
+    /// For the service: whether it would have kept its stderr, but wrote nothing there.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_stderr_empty: bool,
+    /// For the CLI and the service: whether somebody has asked for this run of its tick by hand.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_rerun: bool,
     /// The attempt that the work saw, if stops have raised it. The stored `attempt` omits stops, since older hosts
     /// order the runs by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -246,10 +265,7 @@ impl Jobs {
     /// This call is cancel safe, because it only reads.
     pub async fn list(&self) -> Result<Vec<Job>, Error> {
         let names = Vec::from_iter(self.names()?.read().await?.unwrap_or_default());
-        let mut jobs = Vec::new();
-        for names in names.chunks(self.client.store.capabilities().reads_at_once.max(1)) {
-            jobs.extend(try_join_all(names.iter().map(|name| self.get(name))).await?);
-        }
+        let mut jobs = self.get_all(&names).await?;
         jobs.retain(|job| !job.is_retired(wall_unix_ms(&*self.client.clock)));
         Ok(jobs)
     }
@@ -306,13 +322,21 @@ impl Jobs {
         Ok(self.unlist(&LockName::new(name)?).await? || existed)
     }
 
+    async fn get_all(&self, names: &[String]) -> Result<Vec<Job>, Error> {
+        let mut jobs = Vec::new();
+        for names in names.chunks(self.client.store.capabilities().reads_at_once.max(1)) {
+            jobs.extend(try_join_all(names.iter().map(|name| self.get(name))).await?);
+        }
+        Ok(jobs)
+    }
+
     /// Adds a run, or replaces its earlier state.
     async fn save(&self, name: &LockName, timing: &Timing, run: &Run) -> Result<(), Error> {
         self.register(name).await?;
         let mut saved = Job::default();
         let add = |job: Option<Job>| {
             let mut job = job.unwrap_or_else(|| Job::new(name));
-            timing.apply_to(&mut job);
+            timing.apply_to(&mut job, self.origin());
             job.add(run, wall_unix_ms(&*self.client.clock));
             saved.clone_from(&job);
             Edit::Write(job)

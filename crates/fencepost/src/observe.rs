@@ -38,6 +38,9 @@
 //! If you define [groups of lock names](crate::LocksBuilder::metric_groups), the lock metrics also have a `group`
 //! label. A client reports the first 1,000 elections that it takes part in, and warns if there are more.
 //!
+//! A job of [`run_forever`](crate::scheduler::Scheduled::run_forever) or `run_until` adds the gauges
+//! `fencepost_job_*`, which the shipped alerts for jobs read. The client reads them from the store every 30 s.
+//!
 //! Traces go through `tracing`, with the target `fencepost`. Each call to the store gets a `claim`, `turn` or `release`
 //! span, whose `lock` field has the lock's name. Neither metrics nor traces ever contain an owner token.
 
@@ -76,14 +79,17 @@ use fencepost_core::{
 };
 use tracing::Instrument;
 
-pub(crate) use self::elections::{Candidacy, Leading};
 #[doc(hidden)]
 pub use self::losses::DetachedLosses;
 use self::{
     elections::Elections,
     losses::Losses,
-    series::{Counted, Groups, Series},
+    series::{Counted, Groups},
     wait::observe_wait,
+};
+pub(crate) use self::{
+    elections::{Candidacy, Leading},
+    series::Series,
 };
 
 /// A wrapper around a store that reports metrics and traces for its calls.
@@ -122,6 +128,10 @@ impl ClientMetrics {
             self.elections.turn_on();
             self.losses.get_or_init(|| store.losses.clone());
         }
+    }
+
+    pub(crate) fn is_on(&self) -> bool {
+        self.losses.get().is_some()
     }
 
     pub(crate) fn detached_losses(&self) -> DetachedLosses {

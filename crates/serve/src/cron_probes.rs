@@ -27,7 +27,7 @@ use tokio::{
 use crate::{
     jobs::metrics::{self, READ_WITHIN},
     probes::{self, Pages},
-    problem::{Problem, UNAVAILABLE},
+    problem::{Problem, REFUSED_JOB, UNAVAILABLE},
 };
 
 /// Answers `/healthz`, `/readyz` and `/metrics` until it is dropped.
@@ -84,9 +84,7 @@ impl Pages for State {
         Box::pin(async move {
             match path {
                 "/metrics" => ([metrics::CONTENT_TYPE], self.metrics().await).into_response(),
-                "/readyz" => {
-                    self.readiness().map(|()| "ok\n").map_err(|why| Problem::new(UNAVAILABLE, why)).into_response()
-                }
+                "/readyz" => self.readiness().map(|()| "ok\n").into_response(),
                 _ => "ok\n".into_response(),
             }
         })
@@ -94,10 +92,12 @@ impl Pages for State {
 }
 
 impl State {
-    fn readiness(&self) -> Result<(), &'static str> {
-        let ready = self.ready.get().ok_or("this host cannot use the store yet; its log says why")?;
+    fn readiness(&self) -> Result<(), Problem> {
+        let not_yet = || Problem::new(UNAVAILABLE, "this host cannot use the store yet; its log says why");
+        let ready = self.ready.get().ok_or_else(not_yet)?;
         if !ready.refused_jobs.borrow().is_empty() {
-            return Err("this host refuses a job because of its time zone; its log says which, and what to do");
+            let detail = "this host refuses a job because of its time zone; its log says which, and what to do";
+            return Err(Problem::new(REFUSED_JOB, detail));
         }
         Ok(())
     }
@@ -105,7 +105,7 @@ impl State {
     async fn metrics(&self) -> String {
         let reading = async {
             let locks = self.ready.get()?.locks.lock().await;
-            metrics::read(locks.jobs(), None).await.ok()
+            locks.jobs().read_for_gauges(None).await.ok()
         };
         metrics::to_text(clock::within(&BootClock, READ_WITHIN, reading).await.flatten(), &BootClock)
     }

@@ -38,7 +38,8 @@ pub(crate) struct Job {
     allowed_delay_ms: Option<u64>,
     /// When its next run is due, in milliseconds since 1970. That can be in the past.
     next_due_unix_ms: Option<u64>,
-    /// Any of `failed`, `overdue`, `too_long`, `future_tick` and `conflict`.
+    /// Any of `failed`, `overdue`, `too_long`, `future_tick` and `conflict`. If you ask for a name that no host has
+    /// loaded or run, it is `unknown`.
     problems: Vec<&'static str>,
     /// With the problem `failed`: the run that has failed, which need not be the newest one.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,6 +50,15 @@ pub(crate) struct Job {
     /// The path of the crontab from which `fencepost cron` ran its last tick, on that run's host.
     #[serde(skip_serializing_if = "Option::is_none")]
     crontab: Option<String>,
+    /// How the CLI has started it, if it is a command.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origin: Option<Origin>,
+    /// The namespace of this service, in which a command has to run the job again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
+    /// The tick that `fencepost rerun-job` would run: the one that has failed or was missed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tick_to_rerun_unix_ms: Option<u64>,
     /// With the problem `conflict`: how its hosts disagree, and what to do.
     #[serde(skip_serializing_if = "Option::is_none")]
     conflict: Option<String>,
@@ -74,6 +84,17 @@ pub(crate) struct Job {
     runs: Vec<Run>,
     /// The last run that succeeded, however long ago.
     last_success: Option<Run>,
+}
+
+/// The `fencepost` process that has started a job. Any client of the store can write these fields.
+#[derive(Debug, Serialize, ToSchema)]
+pub(crate) struct Origin {
+    /// `cron` or `run`.
+    subcommand: String,
+    /// Its working directory.
+    directory: Option<String>,
+    /// Its flags that affect how the job runs.
+    flags: Vec<String>,
 }
 
 /// Who has paused a job, why, and until when.
@@ -118,8 +139,12 @@ pub(crate) struct Run {
     /// `reason` with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
     #[serde(skip_serializing_if = "Option::is_none")]
     masked_reason: Option<String>,
-    /// The last lines of its stderr, if it has failed and kept them.
+    /// The last lines of its stderr, or the text of its error, if it has failed and kept that.
     stderr: Option<String>,
+    /// Whether it would have kept its stderr, but wrote nothing there.
+    stderr_empty: bool,
+    /// Whether somebody has asked for this run of its tick by hand.
+    rerun: bool,
     /// `stderr` with `***` for the passwords of URLs, to show to people. It is absent if there is nothing to hide.
     #[serde(skip_serializing_if = "Option::is_none")]
     masked_stderr: Option<String>,
@@ -144,9 +169,14 @@ pub(crate) async fn list_jobs(State(app): State<Arc<App>>, access: Access) -> Re
 
 /// Show the last runs of a job
 #[utoipa::path(get, path = "/v1/jobs/{name}", tag = "watch", params(Named),
-    responses((status = 200, description = "The job; it has no runs if it never ran", body = Job), Problem))]
+    responses((status = 200, description = "The job, with the problem `unknown` if there is none", body = Job), Problem))]
 pub(crate) async fn show_job(State(app): State<Arc<App>>, Name(name): Name) -> Result<Json<Job>, Problem> {
-    Ok(Json(Job::of(app.locks.jobs().get(name.as_str()).await?, &app)))
+    let record = app.locks.jobs().get(name.as_str()).await?;
+    // A monitor with a typo in the name would otherwise stay green for ever. A failed trial is no sign of a job either.
+    let is_unknown = record.schedule.is_none() && !record.has_run() && record.last_success.is_none();
+    let mut job = Job::of(record, &app);
+    job.problems.extend(is_unknown.then_some("unknown"));
+    Ok(Json(job))
 }
 
 async fn visible(app: &App, access: &Access) -> Result<Vec<jobs::Job>, Error> {
@@ -177,6 +207,13 @@ impl Job {
             unnamed_in_crontab: job.is_in_a_crontab(now),
             replaced_by: job.successor().map(str::to_owned),
             masked_replaced_by: job.successor().and_then(if_masked),
+            tick_to_rerun_unix_ms: job.tick_to_rerun(now),
+            namespace: app.config.namespace.clone(),
+            origin: job.origin.map(|jobs::Origin { subcommand, directory, flags }| Origin {
+                subcommand,
+                directory,
+                flags,
+            }),
             masked_name: if_masked(&job.name),
             name: job.name,
             crontab: job.crontab,
@@ -212,6 +249,8 @@ impl From<jobs::Run> for Run {
             reason: run.reason,
             masked_stderr: run.stderr.as_deref().and_then(if_masked),
             stderr: run.stderr,
+            stderr_empty: run.is_stderr_empty,
+            rerun: run.is_rerun,
             tick_unix_ms: run.tick_unix_ms,
             attempt: run.attempt,
             exit_code: run.exit_code,

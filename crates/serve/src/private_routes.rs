@@ -8,7 +8,7 @@ use axum::{
     extract::State,
     routing::{get, post},
 };
-use fencepost::{LockName, SkippingClock, breaks::Note, claim::Forced};
+use fencepost::{LockName, SkippingClock, breaks::Note, claim::Forced, clock};
 use http::StatusCode;
 use metrics_exporter_prometheus::PrometheusHandle;
 use serde::{Deserialize, Serialize};
@@ -18,19 +18,30 @@ use crate::{
     config::Config,
     health,
     input::{Body, Span},
+    jobs::metrics::of_each_job,
     problem::{INVALID, Problem},
 };
 
 /// A clock ends after 584 years, and all its sleeps with it.
 const MAX_AHEAD: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
+/// The parent waits 5 s for the metrics, and must learn within that time that the store doesn't answer.
+const READ_JOBS_WITHIN: Duration = Duration::from_secs(3);
 
 pub(crate) fn routes(config: &Config) -> Router<Arc<App>> {
     let Some(private) = &config.private else { return Router::new() };
-    let router = Router::new().route("/v1/private/metrics", get(metrics));
+    let router = Router::new().route("/v1/private/metrics", get(metrics).post(metrics));
     let Some(clock) = private.test_clock.clone() else { return router };
     router
         .route("/v1/private/advance", post(move |Body(Advance { by })| async move { advance(&clock, by.into()) }))
         .route("/v1/private/end-lease", post(end_lease))
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Scrape {
+    /// The names of the parent's scheduled jobs. It sends them each time, since it may have restarted this service.
+    #[serde(default)]
+    jobs: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,10 +64,18 @@ struct EndLease {
     name: String,
 }
 
-/// Unlike `/metrics`, this never asks the store.
-async fn metrics(State(app): State<Arc<App>>) -> Json<Metrics> {
-    let text = health::recorder().map(PrometheusHandle::render).unwrap_or_default();
-    Json(Metrics { store: app.locks.capabilities().store, text })
+/// Unlike `/metrics`, this asks the store only about the parent's own jobs.
+async fn metrics(State(app): State<Arc<App>>, Body(Scrape { jobs }): Body<Scrape>) -> Json<Metrics> {
+    let store = app.locks.capabilities().store;
+    let mut text = health::recorder().map(PrometheusHandle::render).unwrap_or_default();
+    if !jobs.is_empty() {
+        let clock = &**app.locks.clock();
+        let reading = clock::within(clock, READ_JOBS_WITHIN, app.locks.jobs().read_for_gauges(Some(&jobs))).await;
+        let reading = reading.and_then(Result::ok);
+        text += &format!("fencepost_jobs_readable{{store=\"{store}\"}} {}\n", u8::from(reading.is_some()));
+        text += &of_each_job(&reading.unwrap_or_default(), clock);
+    }
+    Json(Metrics { store, text })
 }
 
 fn advance(clock: &SkippingClock, by: Duration) -> Result<StatusCode, Problem> {

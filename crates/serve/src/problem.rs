@@ -95,6 +95,9 @@ kinds! {
     FULL = "full", "The service has no room for more", SERVICE_UNAVAILABLE;
 }
 
+/// Only the probe of `fencepost cron` has this one, so it is not among the service's [`KINDS`].
+pub(crate) const REFUSED_JOB: Kind = Kind("refused-job", "The host refuses a job", StatusCode::SERVICE_UNAVAILABLE);
+
 /// All kinds of problems: the `type` of the document, its title and its HTTP status.
 pub fn problems() -> impl Iterator<Item = (String, &'static str, u16)> {
     KINDS.iter().map(|Kind(kind, title, status)| (format!("/problems/{kind}"), *title, status.as_u16()))

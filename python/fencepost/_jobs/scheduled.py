@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import traceback
 from collections.abc import Callable, Iterator, Sequence
 from contextvars import ContextVar
 from datetime import datetime, timezone, tzinfo
@@ -59,6 +60,7 @@ class Scheduled:
         options: Options,
         *,
         in_transaction: bool,
+        keep_error: bool,
     ) -> None:
         if not isinstance(schedule, Sequence):
             raise Invalid(f"the job needs a cron expression, as in `{_USAGE}`")
@@ -69,6 +71,7 @@ class Scheduled:
         self._native = _native.Schedule(expression, _name_of(time_zone), attempts, retry_pause, allowed_delay)
         self.options = options
         self.in_transaction = in_transaction
+        self._keep_error = keep_error
         for warning in self._native.warnings():
             logger.warning("%s", warning)
 
@@ -104,15 +107,17 @@ class Scheduled:
             raise Error(f"this retry cannot run {name!r}: {why}; {advice}", lock=name)
         return isinstance(lease_or_success, _native.Lease)
 
-    @staticmethod
     @contextlib.contextmanager
-    def running(name: str, run: _native.TickRun) -> Iterator[None]:
-        """Start the run, and let `current_tick` return its tick."""
+    def running(self, name: str, run: _native.TickRun) -> Iterator[None]:
+        """Start the run, let `current_tick` return its tick, and note an exception for the job's history."""
         run.start()
         celery_retries.note_begun(name)
         before = _tick.set(Tick(datetime.fromtimestamp(run.tick_unix_ms // 1000, timezone.utc), run.attempt))
         try:
             yield
+        except BaseException as error:
+            run.note_error(type(error).__qualname__, _text_of(error) if self._keep_error else None)
+            raise
         finally:
             with contextlib.suppress(ValueError):  # the garbage collector ends an abandoned task in another context
                 _tick.reset(before)
@@ -142,6 +147,11 @@ class Ending:
         if self.is_stopping and not (self.has_returned and self._succeed_after_stop):
             return run.finish_stopped(self.has_returned)
         return run.finish(succeeded=self.has_returned)
+
+
+def _text_of(error: BaseException) -> str:
+    """Return the end of the traceback. Unlike `str`, this cannot fail, and the store takes no lone surrogates."""
+    return "".join(traceback.format_exception_only(type(error), error)).encode(errors="replace").decode()
 
 
 def _name_of(zone: Zone) -> str | None:

@@ -60,6 +60,7 @@ class Jobs(BaseLocks[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        keep_error: bool = False,
         in_transaction: bool = False,
     ) -> Callable[[Callable[Given, Awaitable[Result]]], Callable[Given, Coroutine[Any, Any, Result | None]]]:
         """Like `fencepost.Locks.on_schedule`, for a coroutine function, which is cancelled if the lease is lost."""
@@ -71,6 +72,7 @@ class Jobs(BaseLocks[Request]):
             allowed_delay,
             options(ttl, wait, max_hold, None),
             in_transaction=in_transaction,
+            keep_error=keep_error,
         )
         name_calls = job.naming(name, name_from)
         return lambda function: self._on_schedule(job, name_calls(function), function, succeed_after_stop)
@@ -118,6 +120,7 @@ class Jobs(BaseLocks[Request]):
         ttl: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        keep_error: bool = False,
         in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
@@ -137,6 +140,7 @@ class Jobs(BaseLocks[Request]):
                 allowed_delay,
                 options(ttl, None, max_hold, None),
                 in_transaction=in_transaction,
+                keep_error=keep_error,
             )
             await prepare_checks()
             timer = job.timer(self._client, name)

@@ -57,6 +57,7 @@ class Jobs(BaseLocks[Request]):
         wait: Span | None = None,
         max_hold: Span | None = None,
         succeed_after_stop: bool = False,
+        keep_error: bool = False,
         in_transaction: bool = False,
     ) -> OncePer:
         """Decorate a function so that it runs only once for each tick of a cron expression, whichever hosts call it.
@@ -69,7 +70,7 @@ class Jobs(BaseLocks[Request]):
         The function runs under a lock that is named as with `exclusive`, and each name is a job with its own ticks and
         recorded runs. If an earlier run still holds the lock at the next tick, or after `wait`, the call raises `Busy`.
         From Python 3.13 on, a coroutine that catches its cancellation and returns counts as failed, unless you set
-        `succeed_after_stop`. `in_transaction` is as in `lock`.
+        `succeed_after_stop`. `keep_error` is as in `schedule`, and `in_transaction` as in `lock`.
         """
         job = Scheduled(
             schedule,
@@ -79,6 +80,7 @@ class Jobs(BaseLocks[Request]):
             allowed_delay,
             options(ttl, wait, max_hold, None),
             in_transaction=in_transaction,
+            keep_error=keep_error,
         )
         name_calls = job.naming(name, name_from)
 
@@ -125,6 +127,7 @@ class Jobs(BaseLocks[Request]):
         max_hold: Span | None = None,
         stop: threading.Event | None = None,
         succeed_after_stop: bool = False,
+        keep_error: bool = False,
         in_transaction: bool = False,
         on_error: OnError = None,
     ) -> None:
@@ -136,6 +139,9 @@ class Jobs(BaseLocks[Request]):
 
         A run that ends after `stop` is set counts as failed, since it may have left work undone. If you set
         `succeed_after_stop`, returning counts as a success, so work that stops early must raise.
+
+        The job's history names the type of an exception. With `keep_error`, it also has its text, which every client of
+        the store can read. `fencepost rerun-job NAME` makes one of the hosts run a failed tick again.
         """
         with logging_end(name):
             job = Scheduled(
@@ -146,6 +152,7 @@ class Jobs(BaseLocks[Request]):
                 allowed_delay,
                 options(ttl, None, max_hold, None),
                 in_transaction=in_transaction,
+                keep_error=keep_error,
             )
             timer = job.timer(self._client, name)
             failures = Failures(name, on_error)

@@ -1,4 +1,4 @@
-import { BusyError, warn } from "../errors.js";
+import { BusyError, hasCode, messageOf, warn } from "../errors.js";
 import { isLateGrant } from "../lease/acquire.js";
 import type { Run } from "../lease/lease.js";
 import type { Leasing } from "../lease/leasing.js";
@@ -29,18 +29,20 @@ export async function runOnSchedule(
   options: ScheduleOptions,
   work: Work<Run, unknown>,
 ): Promise<void> {
-  const { onError, signal, waitMs, succeedAfterStop, ...others } = options;
+  const { onError, signal, waitMs, succeedAfterStop, keepError, ...others } = options;
   const terms = options.timeZone ? others : { ...others, localTimeZone: localTimeZone() };
   const endpoint = new Endpoint(transport, "jobs", name);
   const fields = toFields(terms);
   const timer = new JobTimer(endpoint.service.clock);
   const ticks = new Ticks(endpoint, fields, timer, waitMs);
+  let maxErrorChars = 0;
 
   const accept = (reply: Reply) => {
     const { due, tick_unix_ms, attempt } = reply.body;
     ticks.warnOnce("begin", reply.body.warning);
     ticks.markHandled(Number(tick_unix_ms));
     if (!due) return undefined;
+    maxErrorChars = Number(reply.body.max_error_chars ?? 0);
     const sinceGrantMs = timer.stopwatch();
     const lease = leasing.leaseOf(endpoint, reply, "finish");
     lease.finishAtStopIf(() => sinceGrantMs() >= Number(reply.body.repeatable_for_ms ?? 0));
@@ -62,12 +64,21 @@ export async function runOnSchedule(
     if (!run) return undefined;
     return async () => {
       const holder = leasing.nesting.holding([name], work);
+      const notingError = async (lease: typeof run) => {
+        try {
+          await holder(lease);
+        } catch (error) {
+          // A service that names no limit is older, and would refuse these fields.
+          if (maxErrorChars > 0) run.describeFailure(errorFields(error, keepError === true, maxErrorChars));
+          throw error;
+        }
+      };
       closeWait.begin();
       // Work that has been told to stop, or has lost its lease, must not hold up `close` without a limit.
       const unlink = forwardAbort([run.signal], { abort: () => closeWait.end() });
       const cancelWarning = warnOfLongShutdown(name, stop);
       try {
-        await ticks.record(run.runUntil(stop, holder, { signal, succeedAfterStop }));
+        await ticks.record(run.runUntil(stop, notingError, { signal, succeedAfterStop }));
       } finally {
         cancelWarning();
         unlink();
@@ -77,6 +88,7 @@ export async function runOnSchedule(
     };
   };
 
+  endpoint.service.meter?.jobs.add(name);
   const id = leasing.activities.add({
     onDrain() {
       // A test may leave a run behind on its `memory:` store, and a run that calls `close` would wait for itself.
@@ -86,10 +98,22 @@ export async function runOnSchedule(
   });
   try {
     await repeat(name, { onError, signal }, leasing.activities, awaitRun, timer.sleep.bind(timer));
+  } catch (error) {
+    // The service would refuse a scrape that has an invalid name.
+    if (hasCode(error, "invalid")) endpoint.service.meter?.jobs.delete(name);
+    throw error;
   } finally {
     timer.end();
     leasing.activities.remove(id);
   }
+}
+
+/** Describes what the work has thrown, for the job's history. The service takes no half of a surrogate pair. */
+function errorFields(error: unknown, keepsText: boolean, maxChars: number): object {
+  const cut = (text: string) => text.slice(0, maxChars).toWellFormed();
+  // A subclass inherits the name "Error" unless it sets its own.
+  const name = error instanceof Error ? (error.name === "Error" ? error.constructor.name : error.name) : typeof error;
+  return { error_type: cut(String(name)), error_text: keepsText ? cut(messageOf(error)) : undefined };
 }
 
 /** The wait of `close` for the present run of a job. */

@@ -122,6 +122,8 @@ export class RenewedLease implements Lease, Activity {
   #callersSignal: AbortSignal | undefined;
   #mustFinish: (() => boolean) | undefined;
   #succeedsAfterStop = false;
+  /** The fields by which `finish` describes the error of a run's work. */
+  #failure: object | undefined;
   #released = false;
   #lost: AbortController | undefined;
   #lossReported = false;
@@ -253,6 +255,10 @@ export class RenewedLease implements Lease, Activity {
     this.#mustFinish = mustFinish;
   }
 
+  describeFailure(fields: object): void {
+    this.#failure = fields;
+  }
+
   /** Like `run`, and `stop` aborts the lease's signal too. */
   async runUntil(
     stop: AbortSignal,
@@ -360,7 +366,7 @@ export class RenewedLease implements Lease, Activity {
 
   #sendRelease(outcome: Outcome, loss: LeaseLostError | undefined): Promise<void> {
     const operation = this.#releaseOperation;
-    const fields = operation === "finish" ? { ...this.#identity, outcome } : this.#identity;
+    const fields = operation === "finish" ? { ...this.#identity, ...this.#failure, outcome } : this.#identity;
     const isLost = loss !== undefined && this.#watchdog.remainingMs === 0; // of several locks, some may be intact
     return sendRelease({ endpoint: this.#endpoint, operation, fields, watchdog: this.#watchdog, isLost });
   }

@@ -51,6 +51,8 @@ export class Meter {
   store = "unknown";
   /** How often the service has not answered a scrape, usually because it has died and cannot open its store again. */
   failedScrapes = 0;
+  /** The scheduled jobs, whose gauges the service reads from the store at each scrape. */
+  readonly jobs = new Set<string>();
   /** The longest prefix comes first, and the last one is empty. */
   readonly #groups: Group[];
   readonly #elections = new Map<string, Election>();

@@ -117,7 +117,7 @@ pub(crate) struct CommandFlags {
     ///
     /// [default: a sixth of the TTL or of a shorter --max-hold, at most 10s]
     #[arg(long, value_name = "SPAN", value_parser = span)]
-    grace: Option<Duration>,
+    pub(crate) grace: Option<Duration>,
     /// The exit code if the lock is busy or no run is due
     ///
     /// Set it to 0 if your timer or CI system should not count that as a failure, or to another number if your command

@@ -1,6 +1,6 @@
 //! Parses the values of flags and arguments.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use fencepost::{Fence, LockName, Namespace, Ttl, lock::Owner, url::parse_span};
 
@@ -52,6 +52,13 @@ pub(crate) fn retention(text: &str) -> Result<Ttl, String> {
 
 pub(crate) fn span(text: &str) -> Result<Duration, String> {
     parse_span(text).ok_or_else(|| "a time span must be a number with a unit, such as 150ms, 30s, 1m30s or 2h".into())
+}
+
+/// A time as in `FENCEPOST_TICK`, in milliseconds since 1970.
+pub(crate) fn tick(text: &str) -> Result<u64, String> {
+    let since_1970 = humantime::parse_rfc3339(text).ok().and_then(|time| time.duration_since(UNIX_EPOCH).ok());
+    let unix_ms = since_1970.and_then(|span| span.as_millis().try_into().ok());
+    unix_ms.ok_or_else(|| "a tick must be a time in UTC, such as 2027-01-04T02:00:00Z".into())
 }
 
 pub(crate) fn positive_span(text: &str) -> Result<Duration, String> {

@@ -7,7 +7,7 @@ const GROUPS: &[(&str, &[&str])] = &[
     ("Run a command under a lock", &["run", "cron", "once", "elect"]),
     ("Hold a lock in a script", &["acquire", "renew", "check", "release"]),
     ("Inspect locks and jobs", &["ls", "who", "watch", "observe", "jobs", "breaks"]),
-    ("Repair and clean up", &["break", "pause-job", "resume-job", "forget-job", "prune"]),
+    ("Repair and clean up", &["break", "pause-job", "resume-job", "rerun-job", "forget-job", "prune"]),
     ("Set up", &["advise", "doctor", "migrate", "fence-table", "serve"]),
     ("Measure and test", &["bench", "lab"]),
 ];

@@ -66,13 +66,16 @@ use self::{
 };
 use crate::{
     acquiring::wait_timeout::WaitTimeout,
-    arguments::{Global, values::span},
+    arguments::{
+        Global,
+        values::{span, tick},
+    },
     os::{self, fork, signals::Signals},
     output::{
         exit::{self, Ending},
         log_line,
     },
-    running::supervisor::Launcher,
+    running::{origin, supervisor::Launcher},
 };
 
 /// How long the first connection may take. A service should outlast an outage, and the client warns meanwhile.
@@ -99,6 +102,15 @@ pub(crate) struct Cron {
     /// running, the exit code is 75.
     #[arg(long, value_name = "NAME", conflicts_with = "check")]
     run: Option<String>,
+    /// With --run, the scheduled time to run, such as 2027-01-04T02:00:00Z
+    ///
+    /// Use this to give the job the tick that has failed in FENCEPOST_TICK, even if later ones have come since. If that
+    /// tick has succeeded, or the store doesn't know the job, as in another namespace, nothing runs and the exit code
+    /// is 64.
+    ///
+    /// [default: the latest tick, even if it has succeeded]
+    #[arg(long, value_name = "TIME", value_parser = tick, requires = "run")]
+    tick: Option<u64>,
     /// How long jobs may finish at a shutdown
     ///
     /// After TERM or INT, `cron` lets a run finish if nobody would repeat it, and gives the others 20s. With this flag,
@@ -156,7 +168,7 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
     }
 
     if let Some(name) = &cron.run {
-        return manual_run::run(global, crontab, name, cron.fenced);
+        return manual_run::run(global, crontab, name, cron.tick, cron.fenced);
     }
     if fork::was_ignored(SIGHUP) && !cron.watch && global.warns() {
         exit::say(
@@ -182,9 +194,8 @@ pub(crate) fn cron(global: &Global, cron: &Cron) -> Ending {
 
 /// The path by which an operator can run a line again. A pipe such as `/dev/stdin` has none.
 fn recorded_path(file: &Path) -> Option<String> {
-    const MAX_BYTES: usize = 500;
     let path = std::path::absolute(file).ok().filter(|path| !path.starts_with("/dev") && !path.starts_with("/proc"))?;
-    path.into_os_string().into_string().ok().filter(|path| path.len() <= MAX_BYTES)
+    path.into_os_string().into_string().ok().filter(|path| path.len() <= origin::MAX_PATH_BYTES)
 }
 
 /// The jobs that this process starts. Dropping a sender ends its job after the current run.
@@ -296,6 +307,8 @@ impl Cron {
                 locks.capabilities().store
             )));
         }
+        let flags = self.defaults.to_flags().into_iter().chain([origin::switch("fenced", self.fenced)]);
+        locks.jobs().set_origin(origin::here("cron", flags));
         let _ = host.locks.set(locks); // nothing else sets it
         let registration = Registration::new(host, report, &self.file);
         let ((), never) = tokio::join!(registration.follow(crontabs), refusals::follow(host));

@@ -7,6 +7,7 @@
 //! counts unless `--retry-failed` is given: a job that fails everywhere would otherwise run on all hosts, one after the
 //! other. Rejected: holding the lock for the whole period, which occupies a process (`--min-hold` does that).
 
+mod rerun;
 mod schedule;
 
 use std::time::Duration;
@@ -15,18 +16,18 @@ use clap::Args;
 use fencepost::{
     Attempt, Efficiency, Locks, Ttl, Wait,
     any::{AnyLease, AnyWatcher},
-    claim::{Contention, Holder},
+    claim::{Contention, Holder, Mode},
     clock::{self, BootClock, Clock, Moment},
-    jobs::{Recording, RunNote},
+    jobs::{Origin, Recording, RunNote},
     once::{Due, Tick, Turn},
     scheduler::{Scheduled, TickBegun, TickTurn},
 };
 
-use self::schedule::OnSchedule;
+use self::{rerun::Rerun, schedule::OnSchedule};
 use crate::{
     acquiring::{connection, grant_info::GrantInfo, long_wait::LongWait, request, wait_timeout::WaitTimeout},
     arguments::{
-        CommandFlags, Global, LeaseFlags, SignalFlags, Wanted,
+        CommandFlags, Global, LeaseFlags, OnLost, SignalFlags, Wanted,
         values::{period, span},
     },
     output::{
@@ -36,7 +37,7 @@ use crate::{
     running::{
         drain,
         guardian::LockedCommand,
-        history,
+        history, origin,
         relay::Relay,
         supervisor::{End, Outcome, Supervisor},
     },
@@ -77,6 +78,8 @@ pub(crate) struct Run {
     /// are always recorded.
     #[arg(long)]
     pub(crate) record: bool,
+    #[command(flatten)]
+    rerun: Rerun,
     /// Save the end of a failed run's stderr
     ///
     /// If a recorded run fails, its last 20 lines are kept in the store, so that `fencepost jobs` can show why. Every
@@ -108,11 +111,12 @@ impl Run {
         let refusal = self.on_schedule.lacks_quotes(&self.wanted).or_else(|| self.wanted.refusal());
         let refusal = refusal.or_else(|| self.wanted.about_one(self.once_per.is_some(), "--once-per"));
         let refusal = refusal.or_else(|| self.wanted.about_one(self.record, "--record"));
+        let refusal = refusal.or_else(|| self.wanted.about_one(self.rerun.is_set, "--rerun"));
         let refusal = refusal.or_else(|| self.on_schedule.refusal(&self.wanted, &self.lease_flags));
         if refusal.is_some() {
             return refusal;
         }
-        if self.keep_stderr && !self.record && !self.is_for_several_hosts() {
+        if self.keep_stderr && !self.record && !self.rerun.is_set && !self.is_for_several_hosts() {
             return Some(
                 "--keep-stderr saves stderr in the record of a run, but this run is not recorded; add \
                 --record, or remove --keep-stderr"
@@ -124,6 +128,37 @@ impl Run {
             return Some(format!("--min-hold {:?} must not be longer than --max-hold {most:?}", self.min_hold));
         }
         self.command_flags.refusal(&self.lease_flags).or_else(|| self.lease_flags.refusal())
+    }
+
+    /// The period that this call has to claim.
+    fn period(&self) -> Option<Duration> {
+        self.once_per.filter(|_| !self.rerun.is_set).map(Ttl::get)
+    }
+
+    /// Has the flags that `--rerun` needs in order to run the command in the same way.
+    fn origin(&self) -> Origin {
+        let (permits, of) = match self.wanted.mode() {
+            Mode::Permits { count, of } => (Some(count), Some(of)),
+            _ => (None, None),
+        };
+        let on_lost = match self.command_flags.on_lost {
+            OnLost::Term => None,
+            OnLost::Kill => Some("kill"),
+            OnLost::Ignore => Some("ignore"),
+        };
+        let flags = [
+            origin::switch("shared", self.wanted.mode() == Mode::Shared),
+            origin::value("permits", permits),
+            origin::value("of", of),
+            origin::span("ttl", Some(self.lease_flags.ttl.get()).filter(|ttl| *ttl != Ttl::DEFAULT.get())),
+            origin::span("max-hold", self.lease_flags.max_hold),
+            origin::span("grace", self.command_flags.grace),
+            origin::value("on-lost", on_lost),
+            origin::switch("fenced", self.command_flags.fenced),
+            origin::switch("keep-stderr", self.keep_stderr),
+            origin::switch("signal-main-only", self.signal_flags.signal_main_only),
+        ];
+        origin::here("run", flags)
     }
 }
 
@@ -182,12 +217,21 @@ enum Timing {
 
 impl Invocation<'_> {
     async fn execute(&self, stderr: Option<&mut Relay>) -> Result<Ending, Ending> {
-        self.run.on_schedule.warn(self.supervisor.locked.global);
+        let is_rerun = self.run.rerun.is_set;
+        if !is_rerun {
+            self.run.on_schedule.warn(self.supervisor.locked.global);
+        }
         let connect_within = self.run.on_schedule.time_to_connect().filter(|_| self.run.lease_flags.wait.is_none());
         let connecting = connect_within.map_or(self.wait_timeout, |limit| WaitTimeout::begin(Some(limit)));
         let locks = &self.supervisor.open(connecting).await?;
         let acquiring = async {
-            match self.run.on_schedule.job(locks, self.run.wanted.names[0].as_str())? {
+            let job = if is_rerun {
+                self.run.rerun.job(locks, &self.run.wanted).await?
+            } else {
+                locks.jobs().set_origin(self.run.origin());
+                self.run.on_schedule.job(locks, self.run.wanted.names[0].as_str())?
+            };
+            match job {
                 Some(job) => self.acquire_on_schedule(locks, job).await,
                 None => self.acquire(locks).await,
             }
@@ -211,7 +255,7 @@ impl Invocation<'_> {
         let LockedCommand { global, names, lease_flags, .. } = &self.supervisor.locked;
         let mut timing = Timing::Always;
         let mut period_began = None;
-        if let Some(period) = self.run.once_per.map(Ttl::get) {
+        if let Some(period) = self.run.period() {
             // Note which period this call belongs to, before it waits for the lock.
             let work = locks.once_per(names[0].as_str(), period)?;
             timing = Timing::Period(Box::new(self.wait_timeout.insist(async || work.tick().await).await?));
@@ -231,7 +275,8 @@ impl Invocation<'_> {
     ) -> Result<Acquired, Ending> {
         let LockedCommand { global, names, mode, lease_flags, command_flags, .. } = &self.supervisor.locked;
         let job = if lease_flags.wait.is_some() { job.wait(self.wait_timeout.left()) } else { job };
-        let call = job.call().await?;
+        let rerun = &self.run.rerun;
+        let call = if rerun.is_set { job.call_again(rerun.tick).await? } else { job.call().await? };
         let tick_began = call.tick_unix_ms().saturating_sub(exit::millis(CLOCK_SKEW));
 
         let acquire = |wait| {
@@ -249,6 +294,10 @@ impl Invocation<'_> {
             TickBegun::Ours { lease, turn, acquired_at } => {
                 Ok(Acquired { held: lease.into(), at: acquired_at, timing: Timing::Schedule(turn) })
             }
+            TickBegun::Skipped(skipped) if rerun.is_set => {
+                Err(Ending::usage(display::harmless(&skipped.to_string())).adding(NOT_STARTED))
+            }
+            TickBegun::Busy { contention, .. } if rerun.is_set => Err(self.busy(&contention, false)),
             TickBegun::Skipped(skipped) => Err(self.run.on_schedule.not_due(&skipped, command_flags.busy_code)),
             TickBegun::Busy { contention, tick_has_begun: true }
                 if lease_flags.wait.is_some() && self.run.on_schedule.attempts() > 1 =>
@@ -295,8 +344,8 @@ impl Invocation<'_> {
 
     /// Runs the command, with a record if the flags ask for one.
     async fn run_command(&self, held: &AnyWatcher, stderr: Option<&mut Relay>) -> Ran {
-        let period = self.run.once_per.map(Ttl::get);
-        let recording = (self.run.record || period.is_some()).then(|| held.record_run(period));
+        let period = self.run.period();
+        let recording = (self.run.record || self.run.rerun.is_set || period.is_some()).then(|| held.record_run(period));
         let note = recording.as_ref().map(Recording::note);
         let outcome = self.supervisor.run(held).await;
         if let Some(recording) = recording {
@@ -348,10 +397,10 @@ impl Invocation<'_> {
     /// `--once-per`: whether another client does the work of this period. A holder that is older than one period may
     /// hang.
     async fn holder_runs_this_period(&self, locks: &Locks<Efficiency>, busy: &Contention) -> bool {
-        let Some(period) = self.run.once_per else { return false };
+        let Some(period) = self.run.period() else { return false };
         let is_recent = |holder: &Holder| {
             let age_ms = holder.since_unix_ms.map(|since| clock::wall_unix_ms(&BootClock).saturating_sub(since));
-            age_ms.is_some_and(|age_ms| Duration::from_millis(age_ms) < period.get())
+            age_ms.is_some_and(|age_ms| Duration::from_millis(age_ms) < period)
         };
         if busy.holder.iter().any(is_recent) {
             return true;

@@ -25,7 +25,7 @@ pub(crate) struct Run<'a> {
     duration_ms: Option<u64>,
     /// Why it was stopped, or another note.
     reason: Option<&'a str>,
-    /// The last lines of its stderr, if it has failed with `--keep-stderr`.
+    /// The last lines of its stderr, if it has failed with `--keep-stderr`, or the kept text of a library's error.
     stderr: Option<&'a str>,
     /// The tick of `--schedule` that it belongs to, in milliseconds since 1970.
     tick_unix_ms: Option<u64>,
@@ -37,6 +37,8 @@ pub(crate) struct Run<'a> {
     fence: Option<u64>,
     /// The same as a decimal string.
     fence_str: Option<String>,
+    #[serde(skip)]
+    is_rerun: bool,
 }
 
 impl<'a> Run<'a> {
@@ -54,6 +56,7 @@ impl<'a> Run<'a> {
             exit_code: run.exit_code,
             fence: run.fence.map(|fence| fence.get()),
             fence_str: run.fence.map(|fence| fence.to_string()),
+            is_rerun: run.is_rerun,
         }
     }
 
@@ -73,7 +76,10 @@ impl<'a> Run<'a> {
 
     /// Start, outcome, duration, exit code, fence, process and note. `schedule` is that of its job.
     pub(crate) fn row(&self, schedule: Option<&str>) -> [String; 7] {
-        let manual = (schedule.is_some() && self.tick_unix_ms.is_none()).then(|| "manual".to_owned());
+        let manual = match self.tick_unix_ms {
+            Some(tick) => self.is_rerun.then(|| format!("rerun of {}", display::instant(tick))),
+            None => schedule.map(|_| "manual".to_owned()),
+        };
         let dash = || "-".to_owned();
         let attempt = self.attempt.filter(|&attempt| attempt > 1).map(|attempt| format!("attempt {attempt}"));
         [

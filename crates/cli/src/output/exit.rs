@@ -52,7 +52,8 @@ pub(crate) const CODES: [(&str, &str); 14] = [
     ),
     (
         "75",
-        "another client holds the lock, or --schedule or --once-per is not due; run, once and elect: see --busy-code",
+        "another client holds the lock, or --schedule or --once-per is not due; run, once and elect: see --busy-code; \
+         rerun-job: no host has begun the run",
     ),
     ("76", "the lease is lost; run, once and elect have stopped the work, did not start it, or found out too late"),
     ("77", "the store denied permission"),
@@ -60,7 +61,7 @@ pub(crate) const CODES: [(&str, &str); 14] = [
     (
         "79",
         "jobs: --check has found a problem, or no run has succeeded within --max-age; \
-         run --schedule: the lock stayed busy, and no host has run the tick",
+         run --schedule: the lock stayed busy, and no host has run the tick; rerun-job: the run has failed",
     ),
     ("126", "the command cannot be executed"),
     ("127", "the command was not found"),

@@ -164,7 +164,7 @@ fn a_wrong_command_line_is_reported_as_json_too() {
     assert_eq!((refused.code, refused.stderr.lines().count()), (64, 1), "{}", refused.stderr);
 }
 
-const SUBCOMMANDS: [&str; 28] = [
+const SUBCOMMANDS: [&str; 29] = [
     "run",
     "cron",
     "once",
@@ -182,6 +182,7 @@ const SUBCOMMANDS: [&str; 28] = [
     "break",
     "pause-job",
     "resume-job",
+    "rerun-job",
     "forget-job",
     "prune",
     "advise",

@@ -41,6 +41,7 @@ mod portable;
 mod postgres;
 mod redis;
 mod refused_servers;
+mod reruns;
 mod schedules;
 mod scripts;
 mod serve;

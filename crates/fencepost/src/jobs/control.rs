@@ -39,7 +39,11 @@ impl Jobs {
         reason: Option<&str>,
     ) -> Result<Pause, Error> {
         let name = LockName::new(name)?;
-        let span = Ttl::called("pause", span)?.get();
+        let out_of_range = |_| {
+            let message = "a pause must last between 10 ms and 365 days, so nothing was paused";
+            Error::new(ErrorKind::InvalidInput, Operation::Parse, message).not_applied()
+        };
+        let span = Ttl::new(span).map_err(out_of_range)?.get();
         let reason = Note::new(reason)?.reason;
         let job = self.get(name.as_str()).await?;
         let now = wall_unix_ms(&*self.client.clock);

@@ -9,7 +9,7 @@ use fencepost_core::{
     owner::Owner,
 };
 
-use super::{Job, Jobs, Outcome, Run, TickLog, Timing, recording::SAVE_WITHIN};
+use super::{Job, Jobs, Outcome, Run, TickLog, Timing, WorkError, recording::SAVE_WITHIN};
 use crate::{cell::Edit, grant_id::GrantId, lease::LeaseWatcher};
 
 impl Jobs {
@@ -30,11 +30,23 @@ impl Jobs {
         outcome: Outcome,
         exit_code: Option<u8>,
     ) -> Result<(), Error> {
-        let name = LockName::new(name)?;
+        self.finish_with_error(&LockName::new(name)?, owner, outcome, exit_code, None).await
+    }
+
+    /// For the service: like [`finish`](Self::finish), and records the error of the work.
+    #[doc(hidden)]
+    pub async fn finish_with_error(
+        &self,
+        name: &LockName,
+        owner: &Owner,
+        outcome: Outcome,
+        exit_code: Option<u8>,
+        error: Option<WorkError>,
+    ) -> Result<(), Error> {
         let grant = GrantId::of_owner(owner);
-        let tick_log = TickLog::cell(&self.client, &name)?.while_closing();
-        TickLog::finish(&tick_log, &name, grant, outcome == Outcome::Succeeded).await?;
-        self.try_to_save(&name, self.save_end(&name, grant, outcome, exit_code, None)).await;
+        let tick_log = TickLog::cell(&self.client, name)?.while_closing();
+        TickLog::finish(&tick_log, name, grant, outcome == Outcome::Succeeded).await?;
+        self.try_to_save(name, self.save_end(name, grant, outcome, exit_code, error)).await;
         Ok(())
     }
 
@@ -55,7 +67,8 @@ impl Jobs {
         } else {
             TickLog::finish(&tick_log, name, grant, false).await?;
         }
-        self.try_to_save(name, self.save_end(name, grant, Outcome::Failed, exit_code, Some(reason.to_owned()))).await;
+        let error = Some(WorkError::because(reason, None));
+        self.try_to_save(name, self.save_end(name, grant, Outcome::Failed, exit_code, error)).await;
         Ok(())
     }
 
@@ -108,14 +121,15 @@ impl Jobs {
         grant: GrantId,
         outcome: Outcome,
         exit_code: Option<u8>,
-        reason: Option<String>,
+        error: Option<WorkError>,
     ) -> Result<(), Error> {
         let runs = self.read(name).await?.runs;
         let Some(run) = runs.into_iter().find(|run| run.grant == grant && run.ended_unix_ms.is_none()) else {
             return Ok(());
         };
         let ended_unix_ms = Some(wall_unix_ms(&*self.client.clock).max(run.started_unix_ms));
-        self.save(name, &Timing::Unknown, &Run { outcome, exit_code, ended_unix_ms, reason, ..run }).await
+        let (reason, stderr) = error.map_or((None, None), |error| (Some(error.reason), error.text));
+        self.save(name, &Timing::Unknown, &Run { outcome, exit_code, ended_unix_ms, reason, stderr, ..run }).await
     }
 
     /// A failure to write the history is a warning, and never reaches the work.

@@ -67,13 +67,17 @@ impl Job {
         let is_blocked = too_long.is_some_and(|run| !self.overlaps(run));
         let is_overdue = !is_blocked && due.is_some_and(|due| now_unix_ms > due.overdue_unix_ms);
         let problems = [
-            self.failure().or_else(|| self.interruption(now_unix_ms)).map(Problem::Failed),
+            self.alarming_failure(now_unix_ms).map(Problem::Failed),
             is_overdue.then_some(Problem::Overdue),
             too_long.map(Problem::TooLong),
             future_tick.map(Problem::FutureTick),
             self.conflict(now_unix_ms).map(|_| Problem::Conflict),
         ];
         Health { next_due_unix_ms, problems: problems.into_iter().flatten().collect(), pause }
+    }
+
+    pub(super) fn alarming_failure(&self, now_unix_ms: u64) -> Option<&Run> {
+        self.failure().or_else(|| self.interruption(now_unix_ms))
     }
 
     fn failure(&self) -> Option<&Run> {
@@ -111,7 +115,13 @@ impl Job {
         let counts = |at: u64| {
             at.abs_diff(now_unix_ms) < INTERRUPTION_MS && manual_success.is_none_or(|run| run.last_seen() < at)
         };
-        self.runs.iter().find(|run| run.outcome != Outcome::Succeeded && run.interrupted_unix_ms.is_some_and(counts))
+        let is_made_up_for = |run: &Run| {
+            let reruns = self.runs.iter().filter(|other| other.is_rerun && other.outcome == Outcome::Succeeded);
+            reruns.map(|rerun| rerun.tick_unix_ms).any(|tick| tick == run.tick_unix_ms)
+        };
+        self.runs.iter().find(|run| {
+            run.outcome != Outcome::Succeeded && run.interrupted_unix_ms.is_some_and(counts) && !is_made_up_for(run)
+        })
     }
 
     fn time_limit_ms(&self, run: &Run) -> u64 {
@@ -146,9 +156,11 @@ impl Run {
         self.ended_unix_ms.unwrap_or(self.started_unix_ms)
     }
 
-    /// Its start, or its tick if a timer has fired early.
+    /// Its start, or its tick if a timer has fired early. A rerun stands only for its own tick, so that it hides no
+    /// later one that was missed.
     pub(super) fn began(&self) -> u64 {
-        self.started_unix_ms.max(self.tick_unix_ms.unwrap_or(0))
+        let tick = self.tick_unix_ms.unwrap_or(0);
+        if self.is_rerun { tick } else { self.started_unix_ms.max(tick) }
     }
 }
 

@@ -223,7 +223,7 @@ impl Job {
 
     /// When the last run for a tick started. If manual runs have pushed it out of the record, the oldest stands for it.
     pub(super) fn last_scheduled_start(&self) -> u64 {
-        let last = self.runs.iter().find(|run| run.tick_unix_ms.is_some()).or(self.runs.last());
+        let last = self.runs.iter().find(|run| run.tick_unix_ms.is_some() && !run.is_rerun).or(self.runs.last());
         last.map_or(0, |run| run.started_unix_ms)
     }
 

@@ -7,10 +7,15 @@ use fencepost_core::{
     fence::Fence,
     name::LockName,
     purpose::Purpose,
+    secret::masked,
 };
 use tokio::sync::oneshot;
 
-use super::{Job, Jobs, Outcome, Run, stderr::last_lines};
+use super::{
+    Job, Jobs, Origin, Outcome, Run,
+    stderr::{first_lines, last_lines},
+    tick_log::AttemptNumber,
+};
 use crate::{
     calendar::Schedule,
     cell::Edit,
@@ -24,6 +29,10 @@ pub const STOPPED: &str = "its host was stopping";
 /// The same, if the work has returned without an error.
 #[doc(hidden)]
 pub const RETURNED_AFTER_STOP: &str = "the work returned after its host's stop signal, so it may be incomplete";
+
+/// For the service: more of an error's text than this is never kept.
+#[doc(hidden)]
+pub const MAX_ERROR_CHARS: usize = 2048;
 
 /// How long the end of a run waits for the store.
 pub(super) const SAVE_WITHIN: Duration = Duration::from_secs(5);
@@ -83,12 +92,33 @@ pub struct RunNote {
     failure: Option<(Outcome, u8)>,
 }
 
+/// For the service and the Python package: what the history keeps of the error with which some work has failed.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub struct WorkError {
+    pub(super) reason: String,
+    pub(super) text: Option<String>,
+}
+
+impl WorkError {
+    /// Pass `text` only if the user has asked for it, since it can contain secrets.
+    pub fn new(type_name: &str, text: Option<&str>) -> Self {
+        Self::because(&format!("the work failed with {type_name}"), text)
+    }
+
+    pub(crate) fn because(reason: &str, text: Option<&str>) -> Self {
+        let reason = reason.chars().take(MAX_REASON_CHARS).collect();
+        Self { reason, text: text.and_then(|text| first_lines(&masked(text))) }
+    }
+}
+
 /// What the end of a run says beside its outcome.
 #[derive(Debug, Default)]
 struct Details {
     exit_code: Option<u8>,
     reason: Option<String>,
     stderr: Option<String>,
+    is_stderr_empty: bool,
     has_background_work: bool,
     is_stopped: bool,
 }
@@ -104,24 +134,30 @@ pub(crate) enum Timing {
         schedule: Schedule,
         allowed_delay: Option<Duration>,
         tick_unix_ms: u64,
-        attempt: u32,
+        attempt: AttemptNumber,
         shown_attempt: u32,
         crontab: Option<String>,
     },
 }
 
 impl Timing {
-    pub(super) fn apply_to(&self, job: &mut Job) {
+    /// A run by hand changes nothing about how the job usually runs.
+    pub(super) fn apply_to(&self, job: &mut Job, origin: Option<Origin>) {
         match self {
-            Self::Unknown => {}
+            Self::Unknown if origin.is_some() && job.schedule.is_none() && job.period_ms.is_none() => {
+                job.origin = origin;
+            }
+            Self::Unknown | Self::Tick { attempt: AttemptNumber { is_rerun: true, .. }, .. } => {}
             Self::Period(period) => {
                 (job.period_ms, job.schedule, job.time_zone, job.allowed_delay_ms) =
                     (Some(millis(*period)), None, None, None);
                 job.crontab = None;
+                job.origin = origin;
             }
             Self::Tick { schedule, allowed_delay, crontab, .. } => {
                 job.set_schedule(schedule, *allowed_delay);
                 job.crontab.clone_from(crontab);
+                job.origin = origin;
             }
         }
     }
@@ -143,7 +179,7 @@ pub(super) fn millis(span: Duration) -> u64 {
 impl Run {
     pub(super) fn start(client: &Client, lease: &LeaseWatcher, fence: Option<Fence>, timing: &Timing) -> Self {
         let (tick_unix_ms, attempt, shown_attempt) = match *timing {
-            Timing::Tick { tick_unix_ms, attempt, shown_attempt, .. } => {
+            Timing::Tick { tick_unix_ms, attempt: AttemptNumber { counted: attempt, .. }, shown_attempt, .. } => {
                 (Some(tick_unix_ms), Some(attempt), (shown_attempt != attempt).then_some(shown_attempt))
             }
             Timing::Unknown | Timing::Period(_) => (None, None, None),
@@ -161,6 +197,8 @@ impl Run {
             shown_attempt,
             reason: None,
             stderr: None,
+            is_stderr_empty: false,
+            is_rerun: matches!(timing, Timing::Tick { attempt, .. } if attempt.is_rerun),
             max_hold_ms: lease.hold_left().and_then(|left| left.as_millis().try_into().ok()),
             is_untimed: matches!(timing, Timing::Unknown),
             can_overlap: !lease.is_exclusive(),
@@ -234,6 +272,14 @@ impl Recording {
     /// read them, so leave this out if they may contain secrets.
     pub fn with_stderr(mut self, stderr: &str) -> Self {
         self.details.stderr = last_lines(stderr);
+        self.details.is_stderr_empty = self.details.stderr.is_none();
+        self
+    }
+
+    /// For the Python package: records the error with which the work has failed.
+    #[doc(hidden)]
+    pub fn with_error(mut self, error: WorkError) -> Self {
+        (self.details.reason, self.details.stderr) = (Some(error.reason), error.text);
         self
     }
 
@@ -323,7 +369,7 @@ async fn record(
         std::future::pending().await
     };
 
-    let (outcome, Details { exit_code, reason, stderr, has_background_work, is_stopped }) = tokio::select! {
+    let (outcome, details) = tokio::select! {
         biased;
         end = ended => end.unwrap_or((Outcome::Failed, Details::default())),
         _ = jobs.client.closed() => {
@@ -332,6 +378,7 @@ async fn record(
         never = save_start => never,
     };
 
+    let Details { exit_code, reason, stderr, is_stderr_empty, has_background_work, is_stopped } = details;
     let ended_unix_ms = Some(wall_unix_ms(clock).max(run.started_unix_ms));
     let is_interrupted = is_stopped || outcome == Outcome::LeaseLost;
     let interrupted_unix_ms = ended_unix_ms.filter(|_| is_interrupted && run.is_overlapping_tick());
@@ -339,8 +386,8 @@ async fn record(
         let reason = if reason.is_none() && outcome == Outcome::LeaseLost { lease.why_lost().await } else { reason };
         let reason = reason.map(|reason| reason.chars().take(MAX_REASON_CHARS).collect());
         let stderr = stderr.filter(|_| outcome != Outcome::Succeeded);
-        let run =
-            Run { outcome, exit_code, ended_unix_ms, reason, stderr, interrupted_unix_ms, has_background_work, ..run };
+        let run = Run { stderr, is_stderr_empty: is_stderr_empty && outcome != Outcome::Succeeded, ..run };
+        let run = Run { outcome, exit_code, ended_unix_ms, reason, interrupted_unix_ms, has_background_work, ..run };
         jobs.save(name, timing, &run).await
     };
 

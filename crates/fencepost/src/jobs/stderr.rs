@@ -27,6 +27,12 @@ pub(super) fn last_lines(text: &str) -> Option<String> {
     Some(end_of(&lines, MAX_LINES, MAX_BYTES)).filter(|end| !end.is_empty())
 }
 
+/// The beginning of an error's text, which has its point there.
+pub(super) fn first_lines(text: &str) -> Option<String> {
+    let lines = text[..text.floor_char_boundary(MAX_BYTES)].lines().filter(|line| !line.trim().is_empty());
+    last_lines(&Vec::from_iter(lines.take(MAX_LINES)).join("\n"))
+}
+
 fn end_of(lines: &[String], max_lines: usize, max_bytes: usize) -> String {
     let text = lines[lines.len().saturating_sub(max_lines)..].join("\n");
     text[text.ceil_char_boundary(text.len().saturating_sub(max_bytes))..].to_owned()

@@ -14,6 +14,7 @@
 
 mod dropped;
 mod pause;
+mod rerun;
 mod skipped;
 mod stops;
 
@@ -29,12 +30,12 @@ use fencepost_core::{
 };
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::stops::AttemptNumber;
 use self::{dropped::Dropped, pause::Stored};
 pub use self::{
     pause::Pause,
     skipped::{SkipReason, Skipped},
 };
+pub(crate) use self::{rerun::Rerun, stops::AttemptNumber};
 use crate::{
     calendar::Schedule,
     cell::{Cell, Edit},
@@ -57,6 +58,8 @@ pub(crate) struct TickLog {
     pause: Option<Entry>,
     /// `None` if an older host has written the log last.
     dropped: Option<Dropped>,
+    /// The last request of `fencepost rerun-job`.
+    rerun: Option<Rerun>,
 }
 
 /// The last attempt at a tick.
@@ -180,6 +183,9 @@ impl TickLog {
     pub(crate) fn admit(&self, tick_unix_ms: u64, now_unix_ms: u64, attempts: u32) -> Result<Option<&Entry>, Skipped> {
         let skip = |reason, entry: &Entry| Err(Skipped { tick_unix_ms, reason, by: entry.by.clone() });
         let previous = self.find(tick_unix_ms);
+        if self.requested_tick(now_unix_ms) == Some(tick_unix_ms) {
+            return Ok(previous);
+        }
         if let Some(entry) = previous {
             match entry.end {
                 Some(End { succeeded: true, .. }) => return skip(SkipReason::Succeeded, entry),
@@ -203,6 +209,7 @@ impl TickLog {
     }
 
     pub(crate) fn begin(&mut self, entry: Entry) {
+        self.end_request(entry.tick_unix_ms);
         let mut dropped = self.dropped();
         let serial = self.ticks.iter().filter_map(|known| known.serial).max().unwrap_or(0).saturating_add(1);
         self.ticks.retain(|known| known.tick_unix_ms != entry.tick_unix_ms);

@@ -41,13 +41,13 @@ impl Groups {
 
 /// The metrics with one set of labels.
 #[derive(Debug)]
-pub(super) struct Series {
+pub(crate) struct Series {
     labels_0_24: Vec<metrics_0_24::Label>,
     labels_0_25: Arc<[metrics::Label]>,
 }
 
 impl Series {
-    pub(super) fn of_store(store: &'static str) -> Self {
+    pub(crate) fn of_store(store: &'static str) -> Self {
         Self {
             labels_0_24: vec![metrics_0_24::Label::new("store", store)],
             labels_0_25: [metrics::Label::new("store", store)].into(),
@@ -56,6 +56,10 @@ impl Series {
 
     pub(super) fn of_election(name: &LockName) -> Self {
         Self { labels_0_24: Vec::new(), labels_0_25: Arc::default() }.with("election", name.as_str())
+    }
+
+    pub(crate) fn of_job(name: &str) -> Self {
+        Self { labels_0_24: Vec::new(), labels_0_25: Arc::default() }.with("name", name)
     }
 
     /// The metrics with one more label.
@@ -91,7 +95,7 @@ impl Series {
     }
 
     /// Sets a gauge.
-    pub(super) fn set(&self, name: &'static str, value: f64) {
+    pub(crate) fn set(&self, name: &'static str, value: f64) {
         metrics_0_24::gauge!(name, self.labels_0_24.clone()).set(value);
         metrics::gauge!(name, self.labels_0_25.clone()).set(value);
     }

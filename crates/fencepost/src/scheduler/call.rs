@@ -32,7 +32,7 @@ use super::{
 use crate::{
     cell::Versioned,
     grant_id::GrantId,
-    jobs::tick_log::{AttemptNumber, Entry, Skipped, TickLog},
+    jobs::tick_log::{AttemptNumber, Entry, Rerun, Skipped, TickLog},
     lease::{Hold, Lease},
 };
 
@@ -49,6 +49,10 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(3);
 pub struct ScheduledCall {
     settings: Settings,
     tick_unix_ms: u64,
+    /// The call waits until the tick after this time at most.
+    waits_from_unix_ms: u64,
+    /// Set if this process itself runs the tick again by hand.
+    rerun: Option<Rerun>,
     called_unix_ms: u64,
     warning: OnceLock<String>,
     /// Measures [`CLAIM_TIMEOUT`].
@@ -93,9 +97,18 @@ impl ScheduledCall {
             claim_clock: settings.client.clock.clone(),
             settings,
             tick_unix_ms,
+            waits_from_unix_ms: tick_unix_ms,
+            rerun: None,
             called_unix_ms,
             warning: OnceLock::new(),
         }
+    }
+
+    /// A call for a tick that somebody wants to have run again, and that need not be the latest. Without `rerun`, the
+    /// permission must be in the tick log.
+    pub(super) fn again(settings: Settings, tick_unix_ms: u64, rerun: Option<Rerun>) -> Self {
+        let call = Self::new(settings, tick_unix_ms);
+        Self { waits_from_unix_ms: call.called_unix_ms, rerun, ..call }
     }
 
     /// Returns the tick that this call belongs to, in milliseconds since 1970.
@@ -197,7 +210,7 @@ impl ScheduledCall {
     }
 
     fn until_next_tick(&self) -> Duration {
-        let next = self.settings.schedule.next_tick(self.tick_unix_ms).unwrap_or_default();
+        let next = self.settings.schedule.next_tick(self.waits_from_unix_ms).unwrap_or_default();
         Duration::from_millis(next.saturating_sub(self.now()))
     }
 
@@ -245,7 +258,9 @@ impl ScheduledCall {
                 Err(skipped) => return Ok(Err(skipped)),
             };
 
-            if let Some(previous) = previous.filter(|previous| !previous.is_given_back()) {
+            let requested = found.value.as_ref().and_then(|tick_log| tick_log.requested_tick(self.now()));
+            let is_rerun = self.rerun.is_some() || requested == Some(self.tick_unix_ms);
+            if let Some(previous) = previous.filter(|previous| !previous.is_given_back() && !is_rerun) {
                 let known = pause.filter(|pause| pause.after == previous.grant);
                 let until = pause.insert(known.unwrap_or_else(|| self.pause_after(previous))).until;
                 if client.clock.now() < until {
@@ -255,7 +270,7 @@ impl ScheduledCall {
                 }
             }
 
-            let attempt = self.settings.next_attempt(self.tick_unix_ms, previous).await;
+            let attempt = AttemptNumber { is_rerun, ..self.settings.next_attempt(self.tick_unix_ms, previous).await };
             let mut tick_log = found.value.clone().unwrap_or_default();
             let grant = pending.announce_write();
             tick_log.begin(self.settings.entry(self.tick_unix_ms, attempt, pending.claimant(), grant));
@@ -324,7 +339,10 @@ impl ScheduledCall {
             tracing::warn!("{warning}");
             self.warning.get_or_init(|| warning);
         }
-        tick_log.admit(self.tick_unix_ms, self.now(), self.settings.attempts)
+        match &self.rerun {
+            Some(rerun) => tick_log.admit_rerun(rerun),
+            None => tick_log.admit(self.tick_unix_ms, self.now(), self.settings.attempts),
+        }
     }
 
     fn now(&self) -> u64 {

@@ -15,6 +15,8 @@ const MIN_RECHECK: Duration = Duration::from_secs(1);
 const MAX_RECHECK: Duration = Duration::from_secs(30);
 /// After this time, no other host is about to begin the tick.
 const UNDECIDED_FOR: Duration = Duration::from_secs(5 * 60);
+/// How often a host looks for a request of `fencepost rerun-job` while there may be one.
+const RERUN_RECHECK: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Decision {
@@ -36,6 +38,29 @@ impl Decision {
             (Self::Skip, Some(pause)) => Self::Wait(pause),
             (decision, _) => decision,
         }
+    }
+}
+
+/// What one look at the store has found.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Look {
+    pub(super) state: TickState,
+    /// The tick that somebody wants to have run again.
+    pub(super) requested_tick: Option<u64>,
+    /// Whether a recent tick has begun and has no success.
+    pub(super) has_unfinished_tick: bool,
+}
+
+impl Look {
+    /// For a host that knows nothing but this state.
+    pub(super) fn at(state: TickState) -> Self {
+        Self { state, requested_tick: None, has_unfinished_tick: false }
+    }
+
+    /// Makes a host look again soon if a tick has failed or was missed. A healthy job costs no requests between ticks.
+    pub(super) fn awaiting_requests(self, decision: Decision, until_next: Duration) -> Decision {
+        let may_be_requested = self.has_unfinished_tick || self.state == TickState::Expected;
+        decision.asking_again_within((may_be_requested && RERUN_RECHECK < until_next).then_some(RERUN_RECHECK))
     }
 }
 

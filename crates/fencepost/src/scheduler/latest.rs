@@ -13,7 +13,7 @@ use fencepost_core::{
 };
 
 use super::{
-    decision::{Arrival, Decision, TickState, decide},
+    decision::{Arrival, Decision, Look, TickState, decide},
     scheduled::Scheduled,
     settings::Settings,
 };
@@ -51,7 +51,7 @@ pub struct Outlook {
     /// The warning for such a client, if it is too late.
     pub missed: Option<String>,
     pub(super) tick_unix_ms: u64,
-    pub(super) state: TickState,
+    pub(super) look: Look,
     pub(super) ask_again: Option<Duration>,
 }
 
@@ -65,7 +65,7 @@ impl<P: Purpose> Scheduled<P> {
     pub async fn latest_tick(&self) -> LatestTick {
         let settings = &self.settings;
         let Ok(ticks) = settings.ticks_around(wall_unix_ms(&*settings.client.clock)) else { return LatestTick::Over };
-        LatestTick::of(settings.decide(Arrival::Again, settings.read_state(ticks.0).await, ticks))
+        LatestTick::of(settings.decide(Arrival::Again, settings.look(ticks.0).await.state, ticks))
     }
 
     /// Like [`latest_tick`](Self::latest_tick), and records that a client has asked about this schedule. That creates a
@@ -75,7 +75,7 @@ impl<P: Purpose> Scheduled<P> {
         let settings = &self.settings;
         let now = wall_unix_ms(&*settings.client.clock);
         let ticks @ (latest, next) = settings.ticks_around(now)?;
-        let (state, ask_again) = settings.load_and_read_state(latest, None).await?;
+        let (look @ Look { state, .. }, ask_again) = settings.load_and_look(latest, None).await?;
         let ask_again = ask_again.filter(|pause| *pause < Duration::from_millis(next - now));
         let decision = settings.decide(Arrival::Again, state, ticks).asking_again_within(ask_again);
 
@@ -85,7 +85,7 @@ impl<P: Purpose> Scheduled<P> {
             catch_up: settings.decide(arrival, state, ticks) == Decision::Run,
             missed: settings.missed_tick_warning(arrival, state, latest),
             tick_unix_ms: latest,
-            state,
+            look,
             ask_again,
         })
     }
@@ -144,14 +144,14 @@ impl Settings {
     /// Reads the tick's state, and notes this host's schedule in the job's record, since it can be new even if the tick
     /// needs no run. A client of the service has no `started_unix_ms`, and the second result tells it how soon it must
     /// ask again so that its schedule keeps counting. The only error is that this host refuses the job.
-    pub(super) async fn load_and_read_state(
+    pub(super) async fn load_and_look(
         &self,
         tick_unix_ms: u64,
         started_unix_ms: Option<u64>,
-    ) -> Result<(TickState, Option<Duration>), Error> {
-        let state = self.read_state(tick_unix_ms).await;
+    ) -> Result<(Look, Option<Duration>), Error> {
+        let look @ Look { state, .. } = self.look(tick_unix_ms).await;
         if state == TickState::Unknown {
-            return Ok((state, None));
+            return Ok((look, None));
         }
 
         let clock = &*self.client.clock;
@@ -162,7 +162,7 @@ impl Settings {
             Ok::<_, Error>((self.refine_by_record(state, tick_unix_ms, &jobs, job).await?, ask_again))
         };
         let state = match clock::within(clock, LOOK_WITHIN, boxed(load)).await {
-            Some(Ok(loaded)) => return Ok(loaded),
+            Some(Ok((state, ask_again))) => return Ok((Look { state, ..look }, ask_again)),
             Some(Err(error)) if is_refusal(&error) => return Err(error),
             // Without the record, the tick log's state stands if it calls for a run, which must not be held up.
             _ if matches!(state, TickState::Expected | TickState::AttemptsLeft) => state,
@@ -171,7 +171,7 @@ impl Settings {
             // Waiting cannot fix this error. The first run reports it, when it tries to write the record.
             Some(_) => state,
         };
-        Ok((state, None))
+        Ok((Look { state, ..look }, None))
     }
 
     /// Fails if this host refuses the job because of its time zone. Returns `false` if the store has not answered.
@@ -237,21 +237,27 @@ impl Settings {
         job.runs.iter().filter(move |run| run.tick_unix_ms.is_none() && interval.contains(&run.started_unix_ms))
     }
 
-    pub(super) async fn read_state(&self, tick_unix_ms: u64) -> TickState {
+    pub(super) async fn look(&self, tick_unix_ms: u64) -> Look {
         let clock = &*self.client.clock;
         let tick_log = match clock::within(clock, LOOK_WITHIN, self.tick_log.patient_for(Duration::ZERO).read()).await {
             Some(Ok(tick_log)) => tick_log.unwrap_or_default(),
             // Waiting cannot fix this error, so skip the tick. The call for the next one reports the error.
-            Some(Err(error)) if !error.is_worth_waiting_out() => return TickState::Settled,
-            _ => return TickState::Unknown,
+            Some(Err(error)) if !error.is_worth_waiting_out() => return Look::at(TickState::Settled),
+            _ => return Look::at(TickState::Unknown),
         };
-        match tick_log.admit(tick_unix_ms, wall_unix_ms(clock), self.attempts).map_err(|skipped| skipped.reason) {
+        let now = wall_unix_ms(clock);
+        let state = match tick_log.admit(tick_unix_ms, now, self.attempts).map_err(|skipped| skipped.reason) {
             Ok(Some(_)) => TickState::AttemptsLeft,
             Ok(None) if tick_log.expects(tick_unix_ms, &self.schedule) => TickState::Expected,
             Ok(None) => TickState::Unexpected,
             Err(SkipReason::Running) if self.attempts > 1 => TickState::LastAttempt,
             Err(SkipReason::Running) => TickState::OnlyAttempt,
             Err(_) => TickState::Settled,
+        };
+        Look {
+            state,
+            requested_tick: tick_log.requested_tick(now),
+            has_unfinished_tick: tick_log.has_unfinished_tick(),
         }
     }
 

@@ -12,7 +12,7 @@ use fencepost_core::{clock::wall_unix_ms, error::Error, purpose::Purpose};
 
 use super::{
     call::ScheduledCall,
-    decision::{Arrival, Decision, TickState},
+    decision::{Arrival, Decision, Look, TickState},
     latest::Outlook,
     scheduled::Scheduled,
     settings::Settings,
@@ -57,22 +57,28 @@ impl<P: Purpose> Scheduled<P> {
     pub fn step_of(&self, timer: &RemoteTimer, outlook: Option<&Outlook>) -> Result<(Step, Option<String>), Error> {
         let settings = &self.settings;
         let now = wall_unix_ms(&*settings.client.clock);
-        let ticks @ (latest, _) = settings.ticks_around(now)?;
+        let ticks @ (latest, next) = settings.ticks_around(now)?;
         let arrival = timer.arrival(settings, latest);
-        let (state, ask_again) = match outlook {
+        let (look, ask_again) = match outlook {
             // As in `Timer`, the call reads the tick log, and reports what is wrong with it.
-            _ if arrival == Arrival::Before => (TickState::Unknown, None),
-            Some(outlook) if outlook.tick_unix_ms == latest => (outlook.state, outlook.ask_again),
-            Some(_) => (TickState::Unknown, None), // a tick has come since the store was asked
-            None => (TickState::Settled, None),
+            _ if arrival == Arrival::Before => (Look::at(TickState::Unknown), None),
+            Some(outlook) if outlook.tick_unix_ms == latest => (outlook.look, outlook.ask_again),
+            Some(_) => (Look::at(TickState::Unknown), None), // a tick has come since the store was asked
+            None => (Look::at(TickState::Settled), None),
         };
 
-        let decision = settings.decide(arrival, state, ticks).asking_again_within(ask_again);
-        Ok((timer.step(decision, arrival, ticks, now), settings.missed_tick_warning(arrival, state, latest)))
+        let decision = settings.decide(arrival, look.state, ticks).asking_again_within(ask_again);
+        let step = match (look.awaiting_requests(decision, between(now, next)), look.requested_tick) {
+            (Decision::Wait(_) | Decision::Skip, Some(tick_unix_ms)) => {
+                Step::Begin { tick_unix_ms, after: Duration::ZERO }
+            }
+            (decision, _) => timer.step(decision, arrival, ticks, now),
+        };
+        Ok((step, settings.missed_tick_warning(arrival, look.state, latest)))
     }
 
     /// Like [`call`](Self::call), for a timer that may name its tick. Once that has come, the call belongs to the
-    /// latest tick, however near the next one is.
+    /// latest tick, however near the next one is, unless somebody has asked for the named one to run again.
     #[doc(hidden)]
     pub async fn call_for(&self, tick_unix_ms: Option<u64>) -> Result<ScheduledCall, Error> {
         let now = wall_unix_ms(&*self.settings.client.clock);
@@ -81,6 +87,11 @@ impl<P: Purpose> Scheduled<P> {
         }
         self.check()?;
         let (latest, _) = self.settings.ticks_around(now)?;
+        if let Some(earlier) = tick_unix_ms.filter(|tick| *tick < latest)
+            && self.settings.tick_log.read().await?.is_some_and(|tick_log| tick_log.was_requested(earlier))
+        {
+            return Ok(ScheduledCall::again(self.settings.clone(), earlier, None));
+        }
         Ok(ScheduledCall::new(self.settings.clone(), latest))
     }
 }

@@ -1,7 +1,7 @@
 //! Runs work that is a future: for one call, or for each tick.
 
 use std::{
-    any::Any,
+    any::{Any, type_name},
     convert::Infallible,
     fmt::Display,
     future::pending,
@@ -28,12 +28,11 @@ use super::{
     turn::TickTurn,
 };
 use crate::{
-    jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED, tick_log::Skipped},
+    jobs::{Outcome, RETURNED_AFTER_STOP, Recording, STOPPED, WorkError, tick_log::Skipped},
     lease::Lease,
     request::{LeaseOptions, acquire_lease},
 };
 
-/// The record omits the panic's message, since every client of the store can read it.
 const PANICKED: &str = "the work panicked";
 /// How long a shutdown waits for a run before it says why.
 const WARN_AFTER: Duration = Duration::from_secs(10);
@@ -122,7 +121,7 @@ impl<P: Purpose> Scheduled<P> {
                 let recording = turn.record_run();
                 let ended =
                     Ended::of(lease.run(AssertUnwindSafe(async { work(&lease, &turn).await }).catch_unwind()).await);
-                let recorded = turn.finish_with_record(ended.outcome(), None, recording.because(ended.reason())).await;
+                let recorded = turn.finish_with_record(ended.outcome(), None, ended.explain(recording, None)).await;
                 let _ = lease.release().await; // if it fails, the drop repeats it
                 recorded.and(ended.into_outcome())
             }
@@ -222,16 +221,21 @@ impl<P: Purpose> Scheduled<P> {
             };
 
             let ended = result.map(Ended::of);
-            if let Some(failure) = ended.as_ref().and_then(Ended::failure) {
+            let failure = ended.as_ref().and_then(Ended::failure);
+            if let Some(failure) = &failure {
                 tracing::warn!("a run of {name:?} has failed: {failure}");
             }
-            match ended.map(|ended| (ended.outcome(), ended.reason())) {
-                Some((outcome, reason)) if stopped.is_none() || self.counts_after_stop(&turn, outcome) => {
-                    if let Err(error) = turn.finish_with_record(outcome, None, recording.because(reason)).await {
+            let recording = match &ended {
+                Some(ended) => ended.explain(recording, failure.as_deref().filter(|_| self.keeps_error)),
+                None => recording,
+            };
+            match ended.map(|ended| ended.outcome()) {
+                Some(outcome) if stopped.is_none() || self.counts_after_stop(&turn, outcome) => {
+                    if let Err(error) = turn.finish_with_record(outcome, None, recording).await {
                         tracing::warn!("{error}");
                     }
                 }
-                Some((outcome, _)) => {
+                Some(outcome) => {
                     let reason = if outcome == Outcome::Succeeded { RETURNED_AFTER_STOP } else { STOPPED };
                     turn.finish_stopped(None, recording.because(Some(reason))).await;
                 }
@@ -324,8 +328,13 @@ impl<T, E> Ended<T, E> {
         }
     }
 
-    fn reason(&self) -> Option<&'static str> {
-        matches!(self, Self::Panicked(_)).then_some(PANICKED)
+    /// Adds the cause of a failure to the record. A lost lease brings its own.
+    fn explain(&self, recording: Recording, text: Option<&str>) -> Recording {
+        match self {
+            Self::Returned(Err(_)) => recording.with_error(WorkError::new(type_name::<E>(), text)),
+            Self::Panicked(_) => recording.with_error(WorkError::because(PANICKED, text)),
+            Self::Returned(Ok(_)) | Self::LeaseLost(_) => recording,
+        }
     }
 
     /// Why the run has failed, for the log.

@@ -17,7 +17,10 @@ use super::{
 use crate::{
     calendar::Schedule,
     client::Client,
-    jobs::tick_log::{AttemptNumber, MAX_ATTEMPTS, TickLog},
+    jobs::{
+        Jobs,
+        tick_log::{AttemptNumber, MAX_ATTEMPTS, TickLog},
+    },
     lease::{Hold, Lease},
     request::{LeaseOptions, lease_options},
 };
@@ -66,6 +69,7 @@ pub const DEFAULT_RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// By default each tick gets one attempt, so if that run fails or its host dies, the job does not run again until the
 /// next tick. If your work is safe to repeat, allow more with [`attempts`](Scheduled::attempts). Runs are
 /// [recorded](crate::jobs), so that `fencepost jobs` and your alerts can report a job that has failed or is overdue.
+/// Once you have fixed the cause, `fencepost rerun-job NAME` makes one of the hosts run the failed tick again.
 #[derive(Clone, Debug)]
 pub struct Scheduled<P> {
     pub(super) settings: Settings,
@@ -73,6 +77,7 @@ pub struct Scheduled<P> {
     pub(super) options: LeaseOptions,
     pub(super) stop_timeout: Option<Duration>,
     pub(super) succeeds_after_stop: bool,
+    pub(super) keeps_error: bool,
     purpose: PhantomData<fn() -> P>,
 }
 
@@ -92,7 +97,14 @@ impl<P: Purpose> Scheduled<P> {
             wait: None,
         };
         let options = LeaseOptions::default();
-        Ok(Self { settings, options, stop_timeout: None, succeeds_after_stop: false, purpose: PhantomData })
+        Ok(Self {
+            settings,
+            options,
+            stop_timeout: None,
+            succeeds_after_stop: false,
+            keeps_error: false,
+            purpose: PhantomData,
+        })
     }
 
     /// Sets how many times a tick may be attempted across all hosts, from 1 to [`MAX_ATTEMPTS`]. The default is 1.
@@ -151,6 +163,15 @@ impl<P: Purpose> Scheduled<P> {
         self
     }
 
+    /// Keeps the text of the work's error or panic in the job's history, which otherwise names only the error's type.
+    ///
+    /// Use it to see from any host why a run has failed. Every client of the store can read the text, so leave this out
+    /// if your errors may contain secrets. [`run`](Scheduled::run) ignores it, because it returns the error to you.
+    pub fn keep_error(mut self) -> Self {
+        self.keeps_error = true;
+        self
+    }
+
     lease_options!(except_wait);
 
     /// Starts handling the current tick, for work that is not a future. Continue with [`ScheduledCall::begin`].
@@ -174,6 +195,19 @@ impl<P: Purpose> Scheduled<P> {
             clock::sleep(&*client.clock, Duration::from_millis(tick - now)).await;
         }
         Ok(ScheduledCall::new(self.settings.clone(), tick))
+    }
+
+    /// For the CLI: like [`call`](Self::call), for a past tick that has not succeeded, even if it has no attempt left.
+    /// The default is the one that has failed or was missed last.
+    #[doc(hidden)]
+    pub async fn call_again(&self, tick_unix_ms: Option<u64>) -> Result<ScheduledCall, Error> {
+        let Settings { client, name, tick_log, attempts, .. } = &self.settings;
+        let job = Jobs { client: client.clone() }.get(name.as_str()).await?;
+        let rerun = job.rerun_of(tick_unix_ms, wall_unix_ms(&*client.clock))?;
+        // With a lower limit than the hosts have, the work would take this run for the first attempt.
+        let of_hosts = tick_log.read().await?.and_then(|tick_log| tick_log.find(rerun.tick_unix_ms)?.attempts);
+        let settings = Settings { attempts: of_hosts.unwrap_or(1).max(*attempts), ..self.settings.clone() };
+        Ok(ScheduledCall::again(settings, rerun.tick_unix_ms, Some(rerun)))
     }
 
     /// For `fencepost cron --run`: a manual run under `lease` has done the work of this tick. Returns whether the tick

@@ -19,13 +19,13 @@ use fencepost_core::{
 
 use super::{
     call::{ScheduledCall, TickBegun},
-    decision::{Arrival, Decision, TickState},
+    decision::{Arrival, Decision, Look, TickState},
     scheduled::Scheduled,
     settings::Settings,
     turn::TickTurn,
 };
 use crate::{
-    jobs::is_refusal,
+    jobs::{Jobs, is_refusal},
     lease::{Hold, Lease},
 };
 
@@ -49,6 +49,10 @@ pub struct Timer {
     is_starting: bool,
     /// Whether it has noted its schedule in the job's record. A tick can come before that.
     has_loaded: bool,
+    /// The tick that no host had begun when this timer started too late for it.
+    missed_unix_ms: Option<u64>,
+    /// The last tick that this host has refused. A request to run it again is left to the others.
+    refused_unix_ms: Option<u64>,
     /// Whether the last run on this host has failed. The turns of this timer set it.
     has_failed: Arc<AtomicBool>,
     has_real_head_start: bool,
@@ -81,6 +85,8 @@ impl Timer {
             passed_unix_ms: unix_ms,
             is_starting: true,
             has_loaded: false,
+            missed_unix_ms: None,
+            refused_unix_ms: None,
             has_failed: Arc::default(),
             has_real_head_start: false,
             advice: String::new(),
@@ -126,13 +132,14 @@ impl Timer {
         let mut outage = None;
 
         loop {
-            let tick = tokio::select! {
+            let call = tokio::select! {
                 biased;
                 error = settings.client.closing() => return Err(error),
-                tick = self.await_tick(&settings) => tick?,
+                call = self.await_tick(&settings) => call?,
             };
+            let tick = call.tick_unix_ms();
 
-            let begun = match ScheduledCall::new(settings.clone(), tick).begin(&mut acquire).await {
+            let begun = match call.begin(&mut acquire).await {
                 Ok(begun) => begun,
                 Err(error) if is_temporary(&error) => {
                     let backoff = outage.get_or_insert_with(|| {
@@ -145,6 +152,7 @@ impl Timer {
                 Err(error) => {
                     self.tolerate(error)?;
                     self.move_past(&settings, tick);
+                    self.refused_unix_ms = Some(tick);
                     continue;
                 }
             };
@@ -170,8 +178,8 @@ impl Timer {
         }
     }
 
-    /// Sleeps until the latest tick may need this host, and returns it.
-    async fn await_tick(&mut self, settings: &Settings) -> Result<u64, Error> {
+    /// Sleeps until the latest tick may need this host, or somebody asks for a tick to run again.
+    async fn await_tick(&mut self, settings: &Settings) -> Result<ScheduledCall, Error> {
         let clock = &*settings.client.clock;
         loop {
             let now = wall_unix_ms(clock);
@@ -180,27 +188,36 @@ impl Timer {
 
             let ticks @ (latest, next) = settings.ticks_around(now)?;
             let arrival = self.arrival(settings, latest);
-            let state = match arrival {
-                Arrival::Before => TickState::Unknown, // the call reads the tick log
-                Arrival::Again if self.has_loaded => settings.read_state(latest).await,
-                _ => match settings.load_and_read_state(latest, Some(self.started_unix_ms)).await {
-                    Ok((state, _)) => state,
-                    Err(error) => self.tolerate(error).map(|()| TickState::Settled)?,
+            let mut look = match arrival {
+                Arrival::Before => Look::at(TickState::Unknown), // the call reads the tick log
+                Arrival::Again if self.has_loaded => settings.look(latest).await,
+                _ => match settings.load_and_look(latest, Some(self.started_unix_ms)).await {
+                    Ok((look, _)) => look,
+                    Err(error) => self.tolerate(error).map(|()| Look::at(TickState::Settled))?,
                 },
             };
-            self.has_loaded |= state != TickState::Unknown;
-            if let Some(warning) = settings.missed_tick_warning(arrival, state, latest) {
+            // The tick log alone doesn't show that a job's very first tick was missed.
+            if look.state == TickState::Unexpected && self.missed_unix_ms == Some(latest) {
+                look.state = TickState::Expected;
+            }
+            self.has_loaded |= look.state != TickState::Unknown;
+            Jobs { client: settings.client.clone() }.report(&settings.name);
+            if let Some(warning) = settings.missed_tick_warning(arrival, look.state, latest) {
                 tracing::warn!("{warning}");
+                self.missed_unix_ms = Some(latest);
                 self.is_starting = false; // so that the next look does not warn again
             }
 
-            let until = match settings.decide(arrival, state, ticks) {
-                Decision::Run | Decision::StandBy => {
+            let decision = settings.decide(arrival, look.state, ticks);
+            let decision = look.awaiting_requests(decision, Duration::from_millis(next - now));
+            let until = match (decision, look.requested_tick.filter(|tick| Some(*tick) != self.refused_unix_ms)) {
+                (Decision::Run | Decision::StandBy, _) => {
                     self.let_others_go_first(clock, next).await;
-                    return Ok(latest);
+                    return Ok(ScheduledCall::new(settings.clone(), latest));
                 }
-                Decision::Wait(pause) => now + pause.as_millis() as u64,
-                Decision::Skip => next,
+                (_, Some(tick)) => return Ok(ScheduledCall::again(settings.clone(), tick, None)),
+                (Decision::Wait(pause), None) => now + pause.as_millis() as u64,
+                (Decision::Skip, None) => next,
             };
 
             // The sleep also ends if somebody sets the clock back to before `now`.

@@ -78,7 +78,9 @@ impl TickTurn {
     /// request, so it doesn't know whether the job has been paused.
     pub fn repeatable_for(&self) -> Duration {
         let Settings { client, schedule, attempts, .. } = &self.settings;
-        let Some(next) = schedule.next_tick(self.tick_unix_ms).filter(|_| *attempts > 1) else { return Duration::ZERO };
+        // A run that somebody has asked for can lie beyond the limit of attempts.
+        let is_repeated = *attempts > 1 && self.attempt.counted <= *attempts;
+        let Some(next) = schedule.next_tick(self.tick_unix_ms).filter(|_| is_repeated) else { return Duration::ZERO };
         Duration::from_millis(next.saturating_sub(wall_unix_ms(&*client.clock))).saturating_sub(Self::HAND_OVER)
     }
 
@@ -226,7 +228,7 @@ impl TickTurn {
             schedule: settings.schedule.clone(),
             allowed_delay: settings.allowed_delay,
             tick_unix_ms: *tick_unix_ms,
-            attempt: attempt.counted,
+            attempt: *attempt,
             shown_attempt: self.attempt(),
             crontab: crontab.map(str::to_owned),
         }

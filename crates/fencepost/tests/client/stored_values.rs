@@ -120,6 +120,27 @@ async fn a_tick_log_keeps_its_pause_and_every_field_of_its_ticks() {
 }
 
 #[tokio::test]
+async fn a_job_keeps_its_origin_and_its_reruns() {
+    let run = json!({
+        "by": by(), "started_unix_ms": 5, "ended_unix_ms": 6, "outcome": "failed", "exit_code": 1, "fence": null,
+        "id": 1, "grant": 2, "tick_unix_ms": 0, "attempt": 2, "is_rerun": true, "is_stderr_empty": true,
+    });
+    let job = json!({
+        "name": "report", "period_ms": null, "runs": [run], "last_success": null, "schedule": "0 * * * *",
+        "time_zone": "UTC", "origin": {"subcommand": "run", "directory": "/srv", "flags": ["--max-hold=2h"]},
+    });
+    assert_eq!(json!(serde_json::from_value::<fencepost::jobs::Job>(job.clone()).unwrap()), job);
+
+    let rerun = json!({"tick_unix_ms": 0, "failed": 2, "until_unix_ms": 9});
+    let locks =
+        store_with("rerun", &[("job/report", job), ("ticks/report", json!({"ticks": [], "rerun": rerun}))]).await;
+    // This writes the log again.
+    locks.jobs().pause("report", Duration::from_secs(1), None).await.unwrap();
+    let cell = locks.store().cells().unwrap().read(&LockName::new("ticks/report").unwrap()).await.unwrap().unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&cell.value).unwrap()["rerun"], rerun);
+}
+
+#[tokio::test]
 async fn a_job_keeps_its_crontab_and_who_has_paused_and_resumed_it() {
     let labels = json!([["client", "ada at 10.0.0.7"], ["reason", "repair"], ["resumed", "bob at 10.0.0.8"]]);
     let pause = json!({

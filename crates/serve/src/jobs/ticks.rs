@@ -8,7 +8,7 @@ use fencepost::{
     Efficiency, Error, ErrorKind, Lease, LockName,
     claim::Holding,
     clock::{self, wall_unix_ms},
-    jobs::{Outcome, RETURNED_AFTER_STOP, STOPPED, is_refusal},
+    jobs::{MAX_ERROR_CHARS, Outcome, RETURNED_AFTER_STOP, STOPPED, WorkError, is_refusal},
     lock::{AnyMode, Owner},
     scheduler::{DEFAULT_RETRY_PAUSE, LatestTick, MAX_ATTEMPTS, Schedule, Scheduled, TickBegun, TickTurn},
 };
@@ -87,6 +87,10 @@ struct Verdict {
     /// If it is due: for how many milliseconds another attempt would repeat the run if a shutdown stopped it.
     #[serde(skip_serializing_if = "Option::is_none")]
     repeatable_for_ms: Option<u64>,
+    /// If it is due: how many characters of `error_text` are worth sending to `finish`. A service that omits this field
+    /// refuses `error_type` and `error_text`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    max_error_chars: Option<usize>,
     /// If it is not due: `succeeded`, `running`, `failed`, `superseded`, `paused` or `other_time_zone`.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<&'static str>,
@@ -134,6 +138,10 @@ pub(crate) struct FinishTick {
     /// An exit code, for the history.
     #[schema(maximum = 255)]
     exit_code: Option<u8>,
+    /// With `failed`: the type of the work's exception, for the history.
+    error_type: Option<String>,
+    /// With `error_type`: the exception's text. Every client of the store can read it.
+    error_text: Option<String>,
 }
 
 #[derive(Debug, Deserialize, ToSchema)]
@@ -278,7 +286,13 @@ pub(crate) async fn begin_tick(
     match begun {
         Ok(TickBegun::Ours { lease, turn, .. }) => {
             let repeatable_for_ms = Some(turn.repeatable_for().as_millis() as u64);
-            let verdict = Verdict { due: true, attempt: Some(turn.attempt()), repeatable_for_ms, ..verdict };
+            let verdict = Verdict {
+                due: true,
+                attempt: Some(turn.attempt()),
+                repeatable_for_ms,
+                max_error_chars: Some(MAX_ERROR_CHARS),
+                ..verdict
+            };
             let lease = Some(hand_over(app, lease, *turn, ttl).await?);
             Ok((StatusCode::CREATED, Json(BeginReply { verdict, lease })))
         }
@@ -322,7 +336,7 @@ async fn hand_over(
 
 /// Ends a run that no client knows of, so nobody would repeat this after an error.
 async fn give_back(app: Arc<App>, name: LockName, owner: Owner) {
-    if end_run(app.clone(), name.clone(), owner, Ended::NotStarted, None).await.is_err() {
+    if end_run(app.clone(), name.clone(), owner, Ended::NotStarted, None, None).await.is_err() {
         app.release_in_background(&Holding::exclusive(name, owner));
     }
 }
@@ -339,9 +353,10 @@ async fn give_back(app: Arc<App>, name: LockName, owner: Owner) {
 pub(crate) async fn finish_tick(
     State(app): State<Arc<App>>,
     Name(name): Name,
-    Body(FinishTick { owner, outcome, exit_code }): Body<FinishTick>,
+    Body(FinishTick { owner, outcome, exit_code, error_type, error_text }): Body<FinishTick>,
 ) -> Result<StatusCode, Problem> {
-    app.record(end_run(app.clone(), name, owner, outcome, exit_code)).await??;
+    let error = error_type.map(|error_type| WorkError::new(&error_type, error_text.as_deref()));
+    app.record(end_run(app.clone(), name, owner, outcome, exit_code, error)).await??;
     Ok(StatusCode::NO_CONTENT)
 }
 
@@ -351,11 +366,12 @@ async fn end_run(
     owner: Owner,
     ended: Ended,
     exit_code: Option<u8>,
+    error: Option<WorkError>,
 ) -> Result<(), Error> {
     let jobs = app.locks.jobs();
     let recorded = match ended {
         Ended::Succeeded => jobs.finish(name.as_str(), &owner, Outcome::Succeeded, exit_code).await,
-        Ended::Failed => jobs.finish(name.as_str(), &owner, Outcome::Failed, exit_code).await,
+        Ended::Failed => jobs.finish_with_error(&name, &owner, Outcome::Failed, exit_code, error).await,
         Ended::Stopped => jobs.finish_stopped(&name, &owner, exit_code, STOPPED).await,
         Ended::ReturnedAfterStop => jobs.finish_stopped(&name, &owner, exit_code, RETURNED_AFTER_STOP).await,
         Ended::NotStarted => jobs.give_back(name.as_str(), &owner).await,

@@ -28,6 +28,7 @@ class BreakQuestion extends Question {
     const mayBeJob = jobs.entries?.some((job) => job.name === lock.name && job.schedule) ?? true;
     return [
       make("p", "", `${loss} work may still be running. ${next}`),
+      drawOtherLocks(lock),
       isElection(lock) && make("p", "notice", NO_HAND_OVER),
       mayBeJob && make("p", "", "If this is a job with attempts left, a host repeats the run; ", code("fencepost break --no-retry"), " prevents that."),
     ];
@@ -43,6 +44,17 @@ class BreakQuestion extends Question {
     else this.enter("pointless", `This request broke nothing. ${OTHER_HOLDERS}`);
     breaks.wake();
   }
+}
+
+/** The store doesn't say which locks were taken together. A service holds those of many clients, so it tells nothing. */
+function drawOtherLocks(lock) {
+  const processes = lock.holders.filter((holder) => !clientOf(holder)).map(processOf);
+  const isShared = (other) => other.name !== lock.name && other.holders.some((holder) => processes.includes(processOf(holder)));
+  const others = (locks.entries ?? []).filter(isShared);
+  if (!others.length) return null;
+  const more = others.length > 1 ? ` and ${count(others.length - 1, "other lock")}` : "";
+  const consequence = [". If it took them together, as ", code("fencepost run A B"), " does, it stops its work and releases them all."];
+  return make("p", "", "The same process also holds ", writtenName(nameOf(others[0])), more, ...consequence);
 }
 
 $("locks").addEventListener("click", ({ target }) => {

@@ -35,6 +35,7 @@ class Question {
     try {
       await this.carryOut();
     } catch ({ status, message }) {
+      if (status === 403) showPermissions(); // somebody has changed the token since the page was loaded
       const isUnknown = status === 0 || status >= 500;
       this.enter("failed", isUnknown ? `${message}. The request may still take effect. Trying again is safe.` : message);
     }
@@ -108,6 +109,9 @@ function drawDialog() {
 $("confirm").addEventListener("submit", (event) => {
   event.preventDefault();
   if (question.canSend) question.send();
+});
+$("duration").addEventListener("input", () => {
+  if (question.state === "failed") question.enter("asking", ""); // the refusal was about the earlier text
 });
 $("cancel").addEventListener("click", () => $("confirm").close());
 $("confirm").addEventListener("close", draw);

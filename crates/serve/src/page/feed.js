@@ -10,6 +10,8 @@ class Feed {
   entries;
   /** Why the last reading failed, if it did. */
   failure = "";
+  /** Whether that was because the store doesn't answer. */
+  isStoreDown = false;
   /** Ends the pause before the next reading. */
   wake = () => {};
 
@@ -49,9 +51,11 @@ class Feed {
       this.entries = await this.#read();
     } catch (problem) {
       this.failure = problem.message;
+      this.isStoreDown = problem.type === STORE_DOWN;
       return RETRY_MS;
     }
     this.failure = "";
+    this.isStoreDown = false;
     this.#askedAt = askedAt;
 
     // A long list takes the store some time, and most of its time must stay free for other clients. The shorter of two

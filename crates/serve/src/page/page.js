@@ -31,7 +31,7 @@ function draw() {
     if (session.signal.aborted) return;
     const { feed, risk, parts } = VIEWS[view];
     const filter = new Filter($("filter").value);
-    if (feed.entries || feed.failure) $("main").hidden = false;
+    if (feed.entries || failureOfFeed(feed)) $("main").hidden = false;
     drawAge(feed, risk);
     drawTroubled();
     for (const drawPart of parts) drawPart(filter);
@@ -39,12 +39,15 @@ function draw() {
   });
 }
 
+/** A reading of the jobs waits 10 s for the store, so that of the locks is the first to learn of an outage. */
+const failureOfFeed = (feed) => feed.failure || (locks.isStoreDown ? locks.failure : "");
+
 /** "Live" is about the list that is on the screen. The age is beside the filter, which never scrolls out of sight. */
 function drawAge(feed, risk) {
   const waiting = feed.entries ? "Waiting for the next list …" : "Connecting …";
-  const failure = feed.failure && `Cannot read the ${view}. ${feed.failure}`;
-  setText("state", feed.isCurrent ? "Live" : failure || waiting);
-  $("state").classList.toggle("live", feed.isCurrent);
+  const failure = failureOfFeed(feed) && `Cannot read the ${view}. ${failureOfFeed(feed)}`;
+  setText("state", failure || (feed.isCurrent ? "Live" : waiting));
+  $("state").classList.toggle("live", feed.isCurrent && !failure);
   $("age").hidden = feed.isCurrent || !feed.entries;
   if (!$("age").hidden) setText("age", `This list is ${span(feed.age)} old, so ${risk}.`);
 }

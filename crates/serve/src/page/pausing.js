@@ -34,7 +34,8 @@ class PauseQuestion extends JobQuestion {
 
   async carryOut() {
     // A space between two digits is a typo, which the service has to refuse: "1 30m" must not become 130 minutes.
-    const duration = $("duration").value.replace(/(?<![\d\s])\s+|\s+(?![\d\s])/g, "");
+    const typed = $("duration").value.toLowerCase().replace(/(?<![\d\s])\s+|\s+(?![\d\s])/g, "");
+    const duration = typed.replace(/(second|sec|minute|min|hour|hr|day)s?/g, (unit) => unit[0]);
     const pause = await this.post("jobs", "pause", { duration, reason: typedReason() });
     this.enter("done", `The job is paused until ${shortMoment(pause.until_unix_ms)}.`);
   }

@@ -4,17 +4,21 @@
 const NO_CAUSE = /^(Node\.js v\d|note: .*RUST_BACKTRACE|[Ss]tack (back)?trace:|#\d+ |[^\p{L}\p{N}]*$)/u;
 /** Go doesn't indent the functions of its stack trace. */
 const GO_PANIC = /^(panic|fatal error): /;
+/** The exit codes of a process that a signal has ended, for the signals whose numbers are the same on every system. */
+const SIGNALS = { 129: "HUP", 130: "INT", 131: "QUIT", 132: "ILL", 134: "ABRT", 137: "KILL", 139: "SEGV", 141: "PIPE", 143: "TERM" };
 
 const isRunning = (run) => run.outcome === "running";
 const hasFailed = (run) => !isRunning(run) && run.outcome !== "succeeded";
 const idOf = (run) => `${run.started_unix_ms} ${processOf(run)}`;
 const outcomeOf = (run) => run.outcome.replace("_", " ");
 const exitCodeOf = (run) => run.exit_code > 0 && `exit code ${run.exit_code}`;
+const signalOf = (run) => SIGNALS[run.exit_code] && `probably killed by the signal ${SIGNALS[run.exit_code]}`;
 const stderrOf = (run) => shown(run, "stderr")?.split("\n") ?? [];
 const runTime = (ms) => (ms < 1000 ? `${Math.max(0, Math.floor(ms))} ms` : span(ms));
 /** A client of the service comes before the service, whose process holds the lock for it. */
 const runnerOf = (run) => (clientOf(run) ? `${clientOf(run)} via ${processOf(run)}` : processOf(run));
-const manualNote = (run, schedule) => schedule && run.tick_unix_ms === null && "manual run";
+const manualNote = (run, schedule) =>
+  run.rerun ? `rerun of ${shortMoment(run.tick_unix_ms)}` : schedule && run.tick_unix_ms === null && "manual run";
 /** In an old list, "5 s ago" would pass for the latest news, so it gets the time of day instead. */
 const ago = (unixMs) => (jobs.isCurrent ? `${span(since(unixMs))} ago` : `on ${moment(unixMs)}`);
 
@@ -49,7 +53,7 @@ function drawShownRuns(job) {
 function drawShownRun(run, schedule) {
   const took = run.outcome === "succeeded" && `took ${runTime(durationOf(run))}`;
   const where = [took, exitCodeOf(run), `on ${clientOf(run) ? runnerOf(run) : run.host}`].filter(Boolean).join(" ");
-  const notes = [manualNote(run, schedule), run.attempt > 1 && `attempt ${run.attempt}`, where, shown(run, "reason")].map(note);
+  const notes = [manualNote(run, schedule), run.attempt > 1 && `attempt ${run.attempt}`, where, signalOf(run), shown(run, "reason")].map(note);
   const cause = run.stderr && make("small", "cause", written(causeOf(run)));
   return keyed(idOf(run), make("span", "run", make("b", run.outcome, outcomeOf(run)), ` ${timeOf(run)}`, ...notes, cause));
 }

@@ -2,6 +2,7 @@
 
 /** The service writes to a stream every 15 s at least. After this silence, the connection is dead. */
 const SILENT_MS = 40_000;
+const STORE_DOWN = "/problems/unavailable";
 
 /** Aborted once the service has refused the token. The page then asks for nothing more, and closes its stream. */
 const session = new AbortController();
@@ -11,10 +12,11 @@ const serviceTime = () => Date.now() + ahead;
 const since = (unixMs) => serviceTime() - unixMs;
 
 class Refused extends Error {
-  /** `status` is 0 if there was no answer. */
-  constructor(status, message) {
+  /** `status` is 0 if there was no answer. `type` is that of the service's problem, if it has sent one. */
+  constructor(status, message, type) {
     super(message.replace(/^./, (first) => first.toUpperCase()));
     this.status = status;
+    this.type = type;
   }
 }
 
@@ -32,14 +34,14 @@ async function ask(path, options = {}) {
   if (answer.ok) return answer;
 
   const problem = await answer.json().catch(() => ({}));
-  const refusal = new Refused(answer.status, explain(problem) ?? `The service answered with status ${answer.status}`);
+  const refusal = new Refused(answer.status, explain(problem) ?? `The service answered with status ${answer.status}`, problem.type);
   if (answer.status === 401) session.abort(refusal);
   throw refusal;
 }
 
 /** On this page, "the server" would pass for the service, although the library means that of the store. */
 function explain({ type, title, detail }) {
-  return type === "/problems/unavailable" ? `${title}: ${detail.replaceAll(/\bthe server\b/g, "the store")}` : detail;
+  return type === STORE_DOWN ? `${title}: ${detail.replaceAll(/\bthe server\b/g, "the store")}` : detail;
 }
 
 const askForJson = async (path, options) => (await ask(path, options)).json().catch(noAnswer);

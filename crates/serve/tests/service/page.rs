@@ -60,6 +60,16 @@ fn the_page_pauses_a_failed_job_and_gives_the_command_that_runs_it_again() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn the_page_warns_of_a_holders_other_locks_a_changed_token_and_an_outage() {
+    let tokens = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&tokens, "writer writer-789abcdef write\n").unwrap();
+    let guarded = World::set_up(Some("memory:warning-page"), |config| config.tokens = Some(tokens.path().to_owned()));
+    let _held = ["left", "right"].map(|name| hold(&guarded, name));
+    look("warnings", [&World::on("memory:outage-page"), &guarded], tokens.path().to_str().unwrap());
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn the_page_lets_no_lease_run_down_and_says_what_it_leaves_out() {
     let world = World::on("memory:honest-page");
     let (guarded, _tokens) = guarded("memory:honest-guarded-page");
@@ -153,6 +163,8 @@ fn look_at_failures(functions: &str) {
     };
     let mut stopped = failed(76, Some(JAVA));
     stopped["reason"] = json!("the time limit --max-hold is over");
+    let mut quiet = failed(4, None);
+    quiet["is_stderr_empty"] = json!(true);
     let mut running = run("web-2", 2, now);
     running["grant"] = json!(grant);
 
@@ -161,13 +173,17 @@ fn look_at_failures(functions: &str) {
         ("java", None, vec![stopped]),
         ("python", None, vec![failed(137, Some(PYTHON))]),
         ("again", None, vec![running, failed(3, None)]),
+        ("quiet", None, vec![quiet]),
         ("gone", None, vec![run("web-1", 1, now - HOUR_MS - 60_000)]),
         (r"-it's  $(a) `b` \ <i>", Some("/etc/my jobs/it's; echo"), vec![failed(7, None)]),
     ];
     store(&world, "jobs/all", &json!(jobs.each_ref().map(|(name, ..)| name)));
     let schedule = format!("0 {} * * *", (now / HOUR_MS + 12) % 24);
     for (name, crontab, runs) in jobs {
-        let job = json!({"name": name, "runs": runs, "crontab": crontab, "schedule": schedule, "time_zone": "UTC"});
+        let mut job = json!({"name": name, "runs": runs, "crontab": crontab, "schedule": schedule, "time_zone": "UTC"});
+        if name.starts_with('-') {
+            job["origin"] = json!({"subcommand": "cron", "directory": "-", "flags": ["--store=evil", "--ttl=$(a)"]});
+        }
         store(&world, &format!("job/{name}"), &job);
     }
     world.runtime.block_on(world.locks.jobs().pause("python", Duration::from_secs(7200), Some("new disk"))).unwrap();

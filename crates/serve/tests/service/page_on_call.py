@@ -20,13 +20,14 @@ def causes(page):
     for name, texts in {
         "node": ["exit code 1 on web-1\nError: ECONNREFUSED warehouse\n"],
         "java": ["--max-hold is over\nCaused by: java.net.ConnectException: refused\n"],
-        "python": ["exit code 137 on web-1\nKeyError: 'price'\n"],
+        "python": ["exit code 137 on web-1\nprobably killed by the signal KILL\nKeyError: 'price'\n"],
         "again": ["exit code 3 on web-1\nrunning for ", "on web-2\n"],
         "gone": ["vanished at an unknown time; it started 1 h"],
     }.items():
         for text in texts:
             yield from page.shows(text, f"{row(name)} summary")
     yield from page.shows("read the log on web-1. Only a job with --keep-stderr", row("again"))
+    yield from page.shows("It wrote nothing to stderr, so read the log on web-1.\n", row("quiet"))
     yield from fits(page, "failures")
 
 
@@ -63,17 +64,18 @@ def search(page):
 
 
 def command(page):
-    """A shell takes the copied command apart into the path and the name, whatever characters they have."""
+    """A shell takes the copied command apart into the path and the name, and it has no flag that is unknown."""
     page.open(f"{EVERYBODY}/#view=jobs")
     yield from page.shows("fencepost cron /etc/fencepost/crontab --run node", row("node"))
-    yield from page.shows("fencepost cron FILE --run java", row("java"))
+    yield from page.shows("fencepost run --rerun --tick ", row("java"))
+    yield from page.shows("with the job's usual store, directory and flags", row("java"))
     yield from finds(page, "$(a)", [ODD_JOB])
     page.value("navigator.clipboard.writeText = async (text) => { window.clipped = text; }")
     page.click(".copy")
     yield from page.shows("Copied", ".copy")
     script = f"fencepost() {{ printf '%s\\n' \"$@\"; }}; {page.value('clipped')}"
     words = subprocess.run(["sh", "-c", script], capture_output=True, text=True, check=False).stdout.splitlines()
-    if words != ["cron", ODD_CRONTAB, f"--run={ODD_JOB}"]:
+    if words[:-1] != ["cron", "--ttl=$(a)", ODD_CRONTAB, f"--run={ODD_JOB}", "--tick"]:
         yield f"the command has the words {words}"
 
 
@@ -86,9 +88,10 @@ def pausing(page):
     page.value("document.getElementById('duration').select()")
     page.type("400d")
     page.press("Enter", 13, "\r")
-    yield from page.shows("365", "#answer")
+    yield from page.shows("must last between 10 ms and 365 days", "#answer")
     page.value("document.getElementById('duration').select()")
-    page.type("1h 30m")
+    page.type("1.5 Hours")
+    yield from page.until("!answer.innerText", "the refusal outlasts the text that it was about")
     page.press("Tab", 9)
     page.type(EVIL)
     yield from fits(page, "pause-dialog")
@@ -119,6 +122,29 @@ def retry(page):
     page.open(f"{EVERYBODY}/#view=jobs")
     yield from page.shows("next tick in ", row("retried"))
     yield from page.shows("a retry may come first: 2 attempts left", row("retried"))
+    yield from page.shows("fencepost rerun-job --tick ", row("retried"))
+
+
+def warnings(page):
+    """The page names a holder's other lock, follows a token's permissions, and shows an outage in each view at once."""
+    page.open(WITH_TOKENS)
+    yield from page.log_in("writer-789abcdef")
+    yield from page.shows("right", "#locks")
+    page.click('[aria-label="Break left"]')
+    yield from page.shows("The same process also holds right.", "dialog")
+    with open(ARGUMENT, "w") as tokens:
+        tokens.write("writer writer-789abcdef read\n")
+    refused = "fetch('v1/locks', {method: 'OPTIONS', headers: {Authorization: 'Bearer writer-789abcdef'}})"
+    yield from page.until(f"(await {refused}).status === 403", "the service has not read the tokens again")
+    page.click("#send")
+    yield from page.until("!document.querySelector('.break').checkVisibility()", "a reader keeps the buttons")
+
+    page.open(f"{EVERYBODY}/#view=jobs")
+    yield from page.shows("Live", "#state")
+    problem = json.dumps({"type": "/problems/unavailable", "title": "It is down", "detail": "wait"})
+    down = f"path === 'v1/jobs' ? new Promise(() => {{}}) : Response.json({problem}, {{ status: 503 }})"
+    page.value(f"window.fetch = async (path) => {down}")
+    yield from page.shows("Cannot read the jobs. It is down", "#state")
 
 
 def lease(page):

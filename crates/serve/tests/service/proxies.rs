@@ -14,12 +14,15 @@ use crate::world::{LONG, World};
 
 const WARNING: &str = "fencepost-warning: ";
 
-/// An nginx that serves the service below `/locks/`, and so decodes and normalizes each path.
+/// An nginx with the manual's lines for the prefix `/locks/`, which decodes and normalizes each path.
 struct RewritingProxy(Nginx);
 
 impl RewritingProxy {
     fn before(world: &World) -> Self {
-        Self(Nginx::start(&format!("location /locks/ {{ proxy_pass http://{}/; }}", world.address), None))
+        let manual = include_str!("../../../../docs/reference/http-service.md");
+        let location = manual.split("```").find_map(|block| block.strip_prefix("nginx\nlocation /locks/")).unwrap();
+        let location = location.replace("http://fencepost/", &format!("http://{}/", world.address));
+        Self(Nginx::start(&format!("location /locks/{location}"), None))
     }
 
     fn post(&self, path: &str) -> String {
@@ -36,6 +39,18 @@ fn head_of(mut connection: &TcpStream, request: &str, rest: &str) -> String {
 
 fn connect(world: &World) -> TcpStream {
     TcpStream::connect(world.address).unwrap()
+}
+
+#[test]
+#[ignore = "needs nginx"]
+fn the_page_and_its_requests_pass_nginx_below_a_prefix() {
+    let world = World::new();
+    let proxy = RewritingProxy::before(&world);
+    let ask = |request, rest| head_of(&TcpStream::connect(proxy.0.address()).unwrap(), request, rest);
+    assert!(ask("GET /locks/", "").contains("text/html"));
+    // The service takes a request of a page only if its origin is the host that the proxy passes on.
+    let taken = ask("POST /locks/v1/locks/a/take", "Origin: http://localhost\r\n");
+    assert!(taken.starts_with("HTTP/1.1 201"), "{taken}");
 }
 
 #[test]

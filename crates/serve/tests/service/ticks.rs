@@ -32,6 +32,43 @@ fn a_client_without_a_timer_learns_the_next_tick_and_takes_nothing() {
 }
 
 #[test]
+fn a_misspelt_job_is_not_healthy() {
+    let world = World::new();
+    world.post("/v1/jobs/ci/report/next", &daily(json!({})));
+    let problems = ["report", "reprot"].map(|name| world.get(&format!("/v1/jobs/ci/{name}")).json()["problems"].take());
+    assert_eq!(problems, [json!([]), json!(["unknown"])]);
+}
+
+#[test]
+fn a_timer_is_told_to_run_an_earlier_tick_again_and_only_once() {
+    let world = World::new();
+    let ask = |operation, fields| world.post(&format!("/v1/jobs/ci/report/{operation}"), &daily(fields));
+    let begun = ask("begin", json!({}));
+    let latest = begun.json()["tick_unix_ms"].as_u64().unwrap();
+    let error = json!({ "owner": begun.json()["owner"], "outcome": "failed", "error_type": "IOException",
+        "error_text": "cannot reach pg://app:tulip77@db" });
+    assert_eq!(world.post("/v1/jobs/ci/report/finish", &error.to_string()).status, 204);
+    let failed = world.runtime.block_on(world.locks.jobs().get("ci/report")).unwrap().runs.remove(0);
+    assert_eq!(failed.reason.as_deref(), Some("the work failed with IOException"));
+    assert_eq!(failed.stderr.as_deref(), Some("cannot reach pg://app:***@db"));
+
+    let earlier = latest - 24 * 3_600_000;
+    let jobs = world.locks.jobs();
+    let name = fencepost::LockName::new("ci/report").unwrap();
+    let rerun = world.runtime.spawn(async move { jobs.rerun(&name, Some(earlier), crate::world::LONG, drop).await });
+    let timer = json!({ "timer": { "started_ms_ago": 0, "handled_tick_unix_ms": latest } });
+    eventually(|| ask("next", timer.clone()).json()["step"]["begin_tick_unix_ms"] == earlier);
+
+    let again = ask("begin", json!({ "tick_unix_ms": earlier }));
+    assert_eq!((again.status, &again.json()["tick_unix_ms"]), (201, &json!(earlier)));
+    finish(&world, &again, "succeeded");
+    let late = ask("begin", json!({ "tick_unix_ms": earlier }));
+    assert_eq!((late.status, &late.json()["tick_unix_ms"]), (200, &json!(earlier)));
+    assert_eq!(world.runtime.block_on(rerun).unwrap().unwrap().unwrap().tick_unix_ms, Some(earlier));
+    assert_eq!(world.get("/v1/jobs/ci/report").json()["problems"], json!(["failed"]), "the latest tick still has");
+}
+
+#[test]
 fn a_preview_leaves_the_schedule_of_a_job_alone_and_a_timer_that_keeps_asking_changes_it() {
     let world = World::new();
     let begun = world.post("/v1/jobs/ci/report/begin", &daily(json!({})));

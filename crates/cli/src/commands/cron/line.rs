@@ -79,6 +79,10 @@ struct Run<'a> {
     began: Moment,
     tick_unix_ms: u64,
     attempt: u32,
+    /// The latest tick at its start, which is later than its own if it runs an earlier one again.
+    latest_tick_unix_ms: u64,
+    /// Whether it is a rerun beyond the job's attempts, or for another reason has none after it.
+    is_final: bool,
 }
 
 impl Line<'_> {
@@ -98,12 +102,28 @@ impl Line<'_> {
         };
 
         let note = recording.note();
-        let run = Run { line: &self, lease: &lease, watcher: AnyWatcher::of(&lease), began, tick_unix_ms, attempt };
+        let run = Run {
+            line: &self,
+            lease: &lease,
+            watcher: AnyWatcher::of(&lease),
+            began,
+            tick_unix_ms,
+            attempt,
+            latest_tick_unix_ms: self
+                .entry
+                .schedule
+                .latest_tick(wall_unix_ms(&BootClock))
+                .unwrap_or(0)
+                .max(tick_unix_ms),
+            is_final: matches!(&trigger, Trigger::Tick(turn) if turn.repeatable_for().is_zero()),
+        };
         let (supervisor, mut relay) = match self.start().await {
             Ok(started) => started,
             Err(error) => {
                 let why = format!("the command could not be started: {error}");
                 let outcome = End::NotStarted.with(Ending::coded("not_executable", exit::NOT_EXECUTABLE));
+                let keeps_stderr = self.entry.options.keep_stderr == Some(true);
+                let recording = if keeps_stderr { recording.with_stderr("") } else { recording };
                 let outcome = run.record(trigger, recording.because(Some(&why)), outcome).await;
                 self.log(Level::ERROR, &why);
                 return outcome.ending;
@@ -192,8 +212,8 @@ impl Run<'_> {
                 agents if agents.are_agents() => format!("{UNFINISHED}, but are only agents, and end soon: {agents}"),
                 programs => format!("{UNFINISHED}, and must end by {until}: {programs}"),
             };
-            let stderr = if keeps_stderr { relay.errors_so_far() } else { String::new() };
-            let recording = recording.because(Some(&unfinished)).with_stderr(&stderr);
+            let recording = if keeps_stderr { recording.with_stderr(&relay.errors_so_far()) } else { recording };
+            let recording = recording.because(Some(&unfinished));
             let outcome = End::Code(code).with(Ending::coded("ended", code).saying(unfinished));
             let (level, mut ending) = self.summary(self.record(trigger, recording, outcome).await);
             self.line.log(level, &ending.message.take().unwrap_or_default());
@@ -222,11 +242,12 @@ impl Run<'_> {
     async fn until_stopped(&self, supervisor: &Supervisor<'_>) -> Outcome {
         let grant = GrantInfo { tick: Some((self.tick_unix_ms, self.attempt)), ..GrantInfo::of(&self.watcher) };
         let mut running = pin!(supervisor.run_with(&self.watcher, grant));
+        let repeatable_tick = Some(self.tick_unix_ms).filter(|_| !self.is_final);
         tokio::select! {
             biased;
             outcome = &mut running => return outcome,
             _ = self.line.host.stop.wait() => supervisor.stop_command(),
-            () = shutdown::may_end(self.line.host, &self.line.entry, supervisor, self.tick_unix_ms) => supervisor.stop_command(),
+            () = shutdown::may_end(self.line.host, &self.line.entry, supervisor, repeatable_tick) => supervisor.stop_command(),
         }
         let had_the_lease = self.lease.check().is_ok();
         match running.await {
@@ -288,7 +309,7 @@ impl Run<'_> {
     fn background_limit(&self, supervisor: &Supervisor<'_>, exited_unix_ms: u64) -> u64 {
         let Line { entry, reloaded, .. } = self.line;
         let reloaded = reloaded.borrow();
-        let since = if reloaded.has_schedule_of(entry) { self.tick_unix_ms } else { reloaded.loaded_unix_ms };
+        let since = if reloaded.has_schedule_of(entry) { self.latest_tick_unix_ms } else { reloaded.loaded_unix_ms };
         let runs_at_once = entry.options.runs_at_once().min(reloaded.options.runs_at_once());
         timing::background_limit(
             &reloaded.schedule,

@@ -5,9 +5,12 @@ use std::time::Duration;
 use clap::{Args, Parser};
 use fencepost::{LockName, Ttl, claim::Mode, scheduler::MAX_ATTEMPTS};
 
-use crate::arguments::{
-    secrets::without_secrets,
-    values::{name, positive_span, span, ttl},
+use crate::{
+    arguments::{
+        secrets::without_secrets,
+        values::{name, positive_span, span, ttl},
+    },
+    running::origin,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Args)]
@@ -125,6 +128,23 @@ impl Options {
             no_prefix: self.no_prefix.or(defaults.no_prefix),
             seconds: self.seconds || defaults.seconds,
         }
+    }
+
+    /// The flags that give these options.
+    pub(super) fn to_flags(&self) -> [Option<String>; 11] {
+        [
+            origin::value("attempts", self.attempts),
+            origin::span("retry-pause", self.retry_pause),
+            origin::value("overlap", self.overlap),
+            origin::span("max-hold", self.max_hold),
+            origin::span("allowed-delay", self.allowed_delay),
+            origin::value("time-zone", self.time_zone.as_ref()),
+            origin::span("ttl", self.ttl.map(Ttl::get)),
+            origin::span("grace", self.grace),
+            origin::switch("keep-stderr", self.keep_stderr == Some(true)),
+            origin::switch("no-prefix", self.no_prefix == Some(true)),
+            origin::switch("seconds", self.seconds),
+        ]
     }
 
     /// How many runs of the job one host may have at a time.

@@ -15,10 +15,13 @@ const READ_WITHIN: Duration = Duration::from_secs(2);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Completes once the host is handing its runs over, and this one would be repeated or has only daemons left.
-pub(super) async fn may_end(host: &Host<'_>, entry: &Entry, supervisor: &Supervisor<'_>, tick_unix_ms: u64) {
+pub(super) async fn may_end(host: &Host<'_>, entry: &Entry, supervisor: &Supervisor<'_>, repeatable_tick: Option<u64>) {
     host.hand_over.wait().await;
     // The shell's exit settles the tick, so nobody repeats the work that it has left in the background.
-    if would_be_repeated(host, entry, tick_unix_ms).await && !supervisor.lingers_after.initialized() {
+    if let Some(tick_unix_ms) = repeatable_tick
+        && would_be_repeated(host, entry, tick_unix_ms).await
+        && !supervisor.lingers_after.initialized()
+    {
         return;
     }
 

@@ -175,7 +175,7 @@ fn a_host_is_not_ready_while_it_refuses_a_job_from_its_start() {
     let mut notice = [0; 7];
     systemd.recv(&mut notice).unwrap();
     assert_eq!(&notice, b"READY=1");
-    assert_page(&host, "/readyz", 503, "refuses a job");
+    assert_page(&host, "/readyz", 503, r#""title":"The host refuses a job""#);
     assert_page(&host, "/healthz", 200, "ok");
     host.await_log("often: succeeded");
 

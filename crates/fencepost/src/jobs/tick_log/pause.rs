@@ -9,7 +9,7 @@
 use fencepost_core::{claim::Claimant, error::one_line};
 use serde::{Deserialize, Serialize};
 
-use super::{Dropped, Entry, TickLog};
+use super::{Dropped, Entry, Rerun, TickLog};
 use crate::grant_id::GrantId;
 
 /// The attempt of an entry that is a pause. Runs count from 1.
@@ -57,6 +57,8 @@ pub(super) struct Stored {
     ticks: Vec<Entry>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     dropped: Option<Dropped>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    rerun: Option<Rerun>,
 }
 
 impl TickLog {
@@ -122,13 +124,13 @@ fn between_ticks(unix_ms: u64) -> u64 {
 impl From<Stored> for TickLog {
     fn from(stored: Stored) -> Self {
         let (mut pauses, ticks): (Vec<_>, _) = stored.ticks.into_iter().partition(|entry| entry.attempt == NO_ATTEMPT);
-        Self { ticks, pause: pauses.pop(), dropped: stored.dropped }
+        Self { ticks, pause: pauses.pop(), dropped: stored.dropped, rerun: stored.rerun }
     }
 }
 
 impl From<TickLog> for Stored {
-    fn from(TickLog { mut ticks, pause, dropped }: TickLog) -> Self {
+    fn from(TickLog { mut ticks, pause, dropped, rerun }: TickLog) -> Self {
         ticks.extend(pause);
-        Self { ticks, dropped }
+        Self { ticks, dropped, rerun }
     }
 }

@@ -22,16 +22,19 @@ pub(crate) struct AttemptNumber {
     pub(crate) counted: u32,
     /// How many stopped runs before it did not count.
     pub(crate) stops: u32,
+    /// Whether somebody has asked for this run by hand.
+    pub(crate) is_rerun: bool,
 }
 
 impl AttemptNumber {
-    pub(crate) const FIRST: Self = Self { counted: 1, stops: 0 };
+    pub(crate) const FIRST: Self = Self { counted: 1, stops: 0, is_rerun: false };
 
     pub(crate) fn after(previous: Option<&Entry>) -> Self {
         let Some(previous) = previous else { return Self::FIRST };
         // In older entries, a stopped run looks like one that never started, so its work may have begun.
         let may_be_stopped = previous.is_given_back() && previous.attempts > Some(1);
-        Self { counted: previous.used_attempts() + 1, stops: previous.stops.unwrap_or(may_be_stopped.into()) }
+        let stops = previous.stops.unwrap_or(may_be_stopped.into());
+        Self { counted: previous.used_attempts() + 1, stops, is_rerun: false }
     }
 
     /// The number that the work sees, for a job with this limit.

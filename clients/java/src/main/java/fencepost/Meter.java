@@ -4,6 +4,8 @@ import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.BiConsumer;
 
 /**
@@ -22,6 +24,8 @@ final class Meter {
 
     /** The value of the label {@code store}, which the service tells us. */
     volatile String store = "unknown";
+    /** The scheduled jobs, whose gauges the service reads from the store at each scrape. */
+    final Set<String> jobs = ConcurrentHashMap.newKeySet();
 
     private final List<Group> groups = new ArrayList<>();
     private final Group other = new Group("");

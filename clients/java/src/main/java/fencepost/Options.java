@@ -33,7 +33,7 @@ public final class Options {
     private final OfFenced ofFenced;
 
     /** The options that only the client reads. */
-    private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP, OVERTIME }
+    private enum Flag { CHECK_MANUALLY, IN_TRANSACTION, SUCCEED_AFTER_STOP, KEEP_ERROR, OVERTIME }
 
     /** The options that only {@code fenced} takes. Each can be null. */
     private record OfFenced(HeldLocks lease, TransactionSetup setup) {
@@ -227,6 +227,18 @@ public final class Options {
      */
     public Options succeedAfterStop() {
         return with(Flag.SUCCEED_AFTER_STOP);
+    }
+
+    /**
+     * Keeps the text of a scheduled task's exception in the job's history, which otherwise names only its type. Every
+     * client of the store can read that text, so leave this out if your exceptions may contain secrets.
+     */
+    public Options keepError() {
+        return with(Flag.KEEP_ERROR);
+    }
+
+    boolean keepsError() {
+        return flags.contains(Flag.KEEP_ERROR);
     }
 
     boolean succeedsAfterStop() {

@@ -39,7 +39,11 @@ final class Ticks implements Job.Rounds<Run> {
         Endpoint job = acquisition.endpoint();
         job.state.clock.timers.add(timer);
         try {
-            return Job.start(job.name(), job.state.activities, this::askForNext, this);
+            Job started = Job.start(job.name(), job.state.activities, this::askForNext, this);
+            if (job.state.meter != null) {
+                job.state.meter.jobs.add(job.name());
+            }
+            return started;
         } catch (RuntimeException refused) {
             end();
             throw refused;

@@ -24,7 +24,7 @@ from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
 from fencepost._locking.own_tasks import delegate
-from fencepost._locking.reentry import Entry
+from fencepost._locking.reentry import Reentry
 from fencepost._locking.stopping import Stopper
 from fencepost._once import shielded_work
 from fencepost._once.claimed_keys import Once
@@ -216,24 +216,24 @@ class Lock(BaseLock[Lease]):
 
     async def _acquire(self, owner: object) -> Lease:
         lease = await self._take()
-        lease._keep(owner)
+        lease._pin(owner)
         return lease
 
     async def _take(self) -> Lease:
         """Return a lease that the client releases as soon as nothing refers to it."""
         await prepare_checks()
         call = self._begin()
-        entry = Entry(self._client, self._names)
-        if entry.is_contended():
+        reentry = Reentry(self._client, self._names)
+        if reentry.is_contended():
             await asyncio.sleep(0)  # an eager task runs before its parent has begun to wait for it
-        deadline = Deadline(None if self._options.wait is None else _native.seconds(self._options.wait))
-        while not (loan := self._refuse_mistakes(entry)):
-            if limit := entry.limit(self._options.wait):
+        deadline = Deadline.after(self._options.wait)
+        while not (loan := self._refuse_mistakes(reentry)):
+            if limit := reentry.limit(self._options.wait):
                 try:
                     return Lease(await run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
                 except Busy as busy:
                     call = self._begin_waiting(limit.time_left(busy))
-            if native := await run(call, entry.watch_for_lender()):
+            if native := await run(call, reentry.watch_for_lender()):
                 return Lease(native, self, current_caller())
             call = self._begin_waiting(deadline.left())
 

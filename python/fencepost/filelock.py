@@ -21,10 +21,10 @@ from filelock import Timeout
 
 import fencepost
 from fencepost._checks.deadlocks import holds_of
-from fencepost._locking.leases import logger
 from fencepost._locking.lock_requests import valid_name
 from fencepost._os import user_id
 from fencepost._runtime.callers import current_caller
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Deadline
 
 __all__ = ["FileLock", "Timeout"]

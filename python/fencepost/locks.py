@@ -29,7 +29,7 @@ from fencepost._locking.decorators import (
 )
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
-from fencepost._locking.reentry import Entry
+from fencepost._locking.reentry import Reentry
 from fencepost._once import shielded_work
 from fencepost._once.claimed_keys import Once
 from fencepost._once.json_values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
@@ -172,7 +172,7 @@ class Lock(BaseLock[Lease]):
         The lock stays held until you call `release` here or on the lease, or until the program ends.
         """
         lease = self._take()
-        lease._keep(running())
+        lease._pin(running())
         return lease
 
     def release(self) -> bool:
@@ -183,14 +183,14 @@ class Lock(BaseLock[Lease]):
     def _take(self) -> Lease:
         """Return a lease that the client releases as soon as nothing refers to it."""
         call = self._begin()
-        entry = Entry(self._client, self._names)
-        if loan := self._refuse_mistakes(entry, is_blocking=True):
+        reentry = Reentry(self._client, self._names)
+        if loan := self._refuse_mistakes(reentry, is_blocking=True):
             with loan:
                 while not loan.is_granted():
                     loan.turn.pause()
                 return Lease(loan.keeper.native, self, current_caller(), loan)
         warn_of_blocked_loop(self._options.wait)
-        if limit := entry.limit(self._options.wait):
+        if limit := reentry.limit(self._options.wait):
             try:
                 return Lease(run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
             except Busy as busy:

@@ -7,13 +7,13 @@ automatically unless you pass `cleanup=False`; in PostgreSQL, that needs the `DE
 from __future__ import annotations
 
 import contextlib
-import logging
 import os
 import re
 from dataclasses import dataclass
 from typing import Any
 
 from fencepost import _native
+from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run
 from fencepost._runtime.options import Span
 from fencepost.errors import Invalid
@@ -47,7 +47,7 @@ class Rate:
 
     def _decide(self, key: object, allowed: int, micros: int, is_clamped: int = 0) -> Decision:
         if is_clamped and (warning := self._native.after_clamping(repr(key))):
-            logging.getLogger("fencepost").warning("%s", warning)
+            logger.warning("%s", warning)
         return Decision(*self._native.decide(bool(allowed), micros))
 
 

@@ -18,7 +18,7 @@ from shops import Base, Order
 from sqlalchemy.orm import Session
 
 import fencepost
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 from fencepost.testing import MemoryStore
 
 pytestmark = pytest.mark.quick

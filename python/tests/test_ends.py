@@ -56,7 +56,7 @@ def test_leases_that_end_by_themselves_do_not_pile_up(fencepost_store: MemorySto
     for number in range(500):
         fencepost_store.locks.lock(str(number), max_hold=1).acquire()
         fencepost_store.advance(2)
-    assert len(leases._kept.leases) < 200
+    assert len(leases._pinned.leases) < 200
 
 
 def test_a_shared_request_releases_no_lease_of_another_thread_or_task(fencepost_store: MemoryStore) -> None:

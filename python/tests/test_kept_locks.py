@@ -17,7 +17,7 @@ from shops import Base, Order
 from sqlalchemy.orm import Session
 
 import fencepost
-from fencepost._runtime import private_names, tasks
+from fencepost._runtime import logs, tasks
 from fencepost.testing import MemoryStore
 
 pytestmark = pytest.mark.quick
@@ -240,6 +240,6 @@ def test_a_change_inside_asyncio_is_noticed(
                 patch.setattr(asyncio, "gather", lambda future: future)
             assert not list(tasks.left_by_gather())
 
-    private_names.log_once.cache_clear()
+    logs.log_once.cache_clear()
     asyncio.run(main())
     assert ("lacks `Changed._callbacks`" in caplog.text, "hides what `gather`" in caplog.text) == (is_changed,) * 2

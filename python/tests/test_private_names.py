@@ -15,7 +15,7 @@ from shops import Order, Shop
 from sqlalchemy.orm import Session, load_only
 from writers import LIBRARIES, Writer
 
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 from fencepost._sql import drivers
 from fencepost.testing import MemoryStore
 

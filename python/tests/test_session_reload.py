@@ -15,7 +15,7 @@ from shelves import client as client
 from sqlalchemy import orm
 from sqlalchemy.orm import DynamicMapped, Mapped, WriteOnlyMapped, loading, mapped_column, relationship, selectinload
 
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 from fencepost.sqlalchemy import _arrivals
 
 pytestmark = pytest.mark.filterwarnings("ignore:The ``noload`` loader strategy is deprecated")

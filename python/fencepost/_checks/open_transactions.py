@@ -36,7 +36,7 @@ class Watcher(Protocol):
     def check_commit(self) -> None:
         """Raise if they must not commit."""
 
-    def look(self, wait: Wait | None) -> None:
+    def end_if_due(self, wait: Wait | None) -> None:
         """Note that one of them may have ended."""
 
 
@@ -62,15 +62,15 @@ class Transaction:
         """Report that the database has committed it or rolled it back."""
         self.is_committed, self._has_ended = is_committed, True
         while self.watchers:
-            self.watchers.pop().look(wait)
+            self.watchers.pop().end_if_due(wait)
 
 
-class Request(Protocol):
+class HttpRequest(Protocol):
     """An HTTP request that a task serves."""
 
     task: Any
 
-    def is_same(self, other: Request | None) -> bool:
+    def is_same(self, other: HttpRequest | None) -> bool:
         """Return whether both are one request. A middleware can spread it over several tasks."""
 
     def is_answered(self) -> bool:
@@ -112,7 +112,7 @@ class Framework:
         """Return what to do, if nobody can commit the work's writes because it has run in a task of ours."""
         return None
 
-    def request_of(self, chain: Sequence[Any]) -> Request | None:
+    def request_of(self, chain: Sequence[Any]) -> HttpRequest | None:
         """Return the request that one of these workers serves."""
         return None
 
@@ -195,12 +195,12 @@ class Work:
         return error
 
 
-def request_of(chain: Sequence[Any]) -> Request | None:
+def request_of(chain: Sequence[Any]) -> HttpRequest | None:
     """Return the request that one of these workers serves."""
     return next(filter(None, (framework.request_of(chain) for framework in frameworks)), None)
 
 
-def is_answered(request: Request | None = None) -> bool:
+def is_answered(request: HttpRequest | None = None) -> bool:
     """Return whether an error would come too late for the request, by default that of the running code."""
     request = request or request_of(waiting_tasks.chain())
     return request is not None and request.is_answered()
@@ -228,7 +228,7 @@ def refuse_open_transaction(name: str, instead: str = "transaction_lock") -> Non
 
 
 @contextlib.contextmanager
-def uncommitted_work(is_uncommitted: Callable[[], bool] = lambda: True) -> Iterator[None]:
+def inside_own_transaction(is_uncommitted: Callable[[], bool] = lambda: True) -> Iterator[None]:
     """Mark the block as the work of one of our transactions. A task or a hook can outlast that."""
     checks = [is_uncommitted]  # a reset of the variable would miss the tasks that have copied it
     _own_transactions.set(
@@ -240,7 +240,7 @@ def uncommitted_work(is_uncommitted: Callable[[], bool] = lambda: True) -> Itera
         checks.clear()
 
 
-def refuse_uncommitted_work(name: str) -> None:
+def refuse_inside_own_transaction(name: str) -> None:
     """Raise if `once` is called inside `fenced` or `transaction_once`."""
     if any(work() for work in _own_transactions.get()):
         raise Invalid(

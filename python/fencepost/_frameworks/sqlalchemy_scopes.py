@@ -13,10 +13,11 @@ import asyncio
 import functools
 import gc
 import inspect
-import logging
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
 from typing import Any, TypeVar
+
+from fencepost._runtime.logs import logger
 
 Result = TypeVar("Result")
 
@@ -56,7 +57,7 @@ def _wrap_lookup() -> None:
     probe = ScopedRegistry(object, lambda: "scope")
     session = probe()
     if getattr(probe, "registry", None) != {"scope": session}:
-        return logging.getLogger("fencepost").warning(
+        return logger.warning(
             "this version of SQLAlchemy keeps scoped sessions in an unknown way, so one that work gets in a task of "
             "its own stays open; call `remove()` at the end of such work, or upgrade fencepost"
         )

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from types import FrameType
 from typing import Any
 
-from fencepost._checks.open_transactions import Framework, Request
+from fencepost._checks.open_transactions import Framework, HttpRequest
 from fencepost._runtime.callers import running, stack
 from fencepost._runtime.tasks import awaited_by
 
@@ -20,7 +20,7 @@ from fencepost._runtime.tasks import awaited_by
 class Starlette(Framework):
     """Finds the outermost task that runs an ASGI application."""
 
-    def request_of(self, chain: Sequence[Any]) -> Request | None:
+    def request_of(self, chain: Sequence[Any]) -> HttpRequest | None:
         """Return the request that one of these workers serves."""
         tasks = [each for each in reversed(chain) if isinstance(each, asyncio.Task) and "starlette" in sys.modules]
         return next((request for request in map(_Request, tasks) if request.scopes), None)
@@ -33,7 +33,7 @@ class _Request:
         scopes = (each.f_locals.get("scope") for each in self._applications)
         self.scopes = {id(each): each for each in scopes if isinstance(each, dict) and each.get("type") == "http"}
 
-    def is_same(self, other: Request | None) -> bool:
+    def is_same(self, other: HttpRequest | None) -> bool:
         return isinstance(other, _Request) and not self.scopes.keys().isdisjoint(other.scopes)
 
     def is_answered(self) -> bool:

@@ -10,10 +10,10 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import Any, Optional
 
-from fencepost._locking.leases import logger
 from fencepost._os import is_first_thread
 from fencepost._runtime import greenlets
 from fencepost._runtime.callers import running
+from fencepost._runtime.logs import logger
 from fencepost.errors import Error, Invalid, Lost
 
 OnError = Optional[Callable[[Exception], object]]

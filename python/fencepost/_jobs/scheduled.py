@@ -13,8 +13,8 @@ from fencepost import _native
 from fencepost._checks.open_transactions import refuse_open_transaction
 from fencepost._jobs import celery_retries
 from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
-from fencepost._locking.leases import logger
-from fencepost._locking.reentry import Entry
+from fencepost._locking.reentry import Reentry
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Options, Span
 from fencepost.errors import Error, Invalid, _is_late_refusal
 
@@ -97,7 +97,7 @@ class Scheduled:
     def _refuse_mistakes(self, client: _native.Client, name: str) -> None:
         if not self.in_transaction:
             refuse_open_transaction(name)
-        Entry(client, [name]).lender(can_borrow=False)
+        Reentry(client, [name]).refuse_self_wait()
 
     @staticmethod
     def is_due(name: str, lease_or_success: object, why: object) -> bool:

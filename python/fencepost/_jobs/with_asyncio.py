@@ -14,11 +14,12 @@ from fencepost._checks.open_transactions import around_job, prepare_checks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
 from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
 from fencepost._locking.decorators import NameFrom, Naming, awaited, finished, working_under
-from fencepost._locking.leases import BaseLock, logger, logging_errors
+from fencepost._locking.leases import BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseLocks, Request
 from fencepost._locking.own_tasks import delegate
 from fencepost._locking.stopping import Stopper
 from fencepost._runtime.callers import current_caller
+from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run_async as run
 from fencepost._runtime.options import Span, options
 from fencepost._runtime.tasks import cancellations, until_ended

@@ -10,7 +10,6 @@ Rejected: an error at the release, which comes after the work, and in FastAPI ev
 from __future__ import annotations
 
 import contextlib
-import logging
 import threading
 import time
 from collections.abc import Sequence
@@ -19,15 +18,13 @@ from typing import Any, ClassVar
 from weakref import WeakSet, ref
 
 from fencepost import _native, _os
-from fencepost._checks.open_transactions import Request, Transaction, Wait, Work, is_answered, request_of
+from fencepost._checks.open_transactions import HttpRequest, Transaction, Wait, Work, is_answered, request_of
 from fencepost._masking import masked
 from fencepost._runtime import waiting_tasks
 from fencepost._runtime.callers import has_ended
+from fencepost._runtime.logs import log_once, logger
 from fencepost._runtime.native_calls import run
-from fencepost._runtime.private_names import log_once
 from fencepost.errors import Error, Lost
-
-logger = logging.getLogger("fencepost")
 
 PATIENCE = 10.0
 """The seconds after which a wait that involves a kept lock may be a deadlock."""
@@ -47,7 +44,7 @@ class Keeper:
     is_over = False
     has_block = False
     """Whether the first lease ends with a `with` block, so that no other task will release it."""
-    request: Request | None = None
+    request: HttpRequest | None = None
     _kept_since = 0.0
     _is_waiting = True
     _has_only_failed_work = True
@@ -91,7 +88,7 @@ class Keeper:
         """Note that one user has finished."""
         with self.guard:
             self.users -= 1
-        self.look(None)
+        self.end_if_due(None)
 
     def loss(self) -> Lost | None:
         """Return the loss, if one is known."""
@@ -100,7 +97,7 @@ class Keeper:
     def check_commit(self) -> None:
         """Raise if the transactions must not commit."""
 
-    def look(self, wait: Wait | None) -> None:
+    def end_if_due(self, wait: Wait | None) -> None:
         """End if the time has come."""
         with self.guard:
             is_due = self.is_kept and not self.users and not self._is_needed()
@@ -113,7 +110,7 @@ class Keeper:
     def stop_waiting(self) -> None:
         """End without the transactions."""
         self._is_waiting = False
-        self.look(None)
+        self.end_if_due(None)
 
     def _workers(self) -> list[Any]:
         return [worker for each in self.chain if (worker := each()) and not has_ended(worker)]
@@ -130,7 +127,7 @@ class Keeper:
         self.watched.discard(self)
 
     def _end_with_request(self) -> None:
-        if any(each.is_open() and type(each) is not Transaction for each in self._transactions):
+        if any(each.is_open() and not isinstance(each, _UnseenWrites) for each in self._transactions):
             logger.error("%s ends with its request, which has not committed its writes; commit them", self)
         self.stop_waiting()
 
@@ -150,7 +147,7 @@ class Keeper:
         """Notice the transactions that end without an event, as by the garbage collector, and those that never do."""
         try:
             for keeper in Keeper._kept.copy():
-                keeper.look(run)
+                keeper.end_if_due(run)
                 if keeper.is_kept and time.monotonic() - keeper._kept_since >= PATIENCE:
                     keeper._lose_patience()
         finally:
@@ -189,11 +186,7 @@ class LockKeeper(Keeper):
 
     def loss(self) -> Lost | None:
         """Return the loss, if there is one."""
-        try:
-            self.native.check()
-        except Lost as loss:
-            return loss
-        return None
+        return loss_of(self.native)
 
     def stays_after(self, work: Work | None, *, has_failed: bool) -> bool:
         """Note that the work of a lease has ended. Return False if that lease must release the locks itself."""
@@ -201,7 +194,7 @@ class LockKeeper(Keeper):
         if work:
             work.is_over = True
         if work and work.chain and not transactions and not work.is_inherited() and _is_in_clean_up():
-            transactions = [Transaction()]  # we have not seen the endpoint's writes, so this ends with the request
+            transactions = [_UnseenWrites()]
         if loss := self.loss():
             return not has_failed and bool(transactions or self._is_needed()) and self._is_too_late_for(loss)
         with self.guard:
@@ -240,6 +233,19 @@ class LockKeeper(Keeper):
             logger.warning("%s", error)
         finally:
             self.native.abandon()
+
+
+class _UnseenWrites(Transaction):
+    """Stands for the writes of an endpoint that we could not watch. It never ends, so the request ends the lock."""
+
+
+def loss_of(native: _native.Lease) -> Lost | None:
+    """Return the error of a lease that has ended, or None."""
+    try:
+        native.check()
+    except Lost as loss:
+        return loss
+    return None
 
 
 def _is_in_clean_up() -> bool:

@@ -6,7 +6,6 @@ The native lease holds the lock. These classes decide how long it stays held, an
 from __future__ import annotations
 
 import contextlib
-import logging
 import sys
 import threading
 import time
@@ -16,14 +15,13 @@ from typing import Any, Generic, TypeVar
 from fencepost import _native, _os
 from fencepost._checks.deadlocks import Hold, holds_of, refuse_blocked_holder, refuse_deadlock
 from fencepost._checks.open_transactions import Work, is_answered, refuse_open_transaction, request_of
-from fencepost._locking.keepers import LockKeeper
-from fencepost._locking.reentry import Entry, Loan
+from fencepost._locking.keepers import LockKeeper, loss_of
+from fencepost._locking.reentry import Loan, Reentry
 from fencepost._masking import masked
 from fencepost._runtime.callers import EXCLUSIVE, Caller, Share, current_caller, has_ended, running
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Options
 from fencepost.errors import Error, Invalid, Lost, Unavailable, Unsupported
-
-logger = logging.getLogger("fencepost")
 
 # Work is cancelled this long before `max_hold` ends its lease: a share of `max_hold`, and at most so many seconds.
 _STOPPING_SHARE = 0.1
@@ -130,11 +128,7 @@ class BaseLease(Hold):
             raise loss
 
     def _loss(self) -> Lost | None:
-        try:
-            self._native.check()
-        except Lost as loss:
-            return loss
-        return None
+        return loss_of(self._native)
 
     def _lasts(self) -> bool:
         return self._options.max_hold is None and self._loss() is None
@@ -190,20 +184,20 @@ class BaseLease(Hold):
         is_writing = self._loan is not None or bool(self._work and self._work.uncommitted())
         return request is not None and request.is_answered() and is_writing
 
-    def _keep(self, owner: object) -> None:
+    def _pin(self, owner: object) -> None:
         """Hold the lock until it is released, even if the program keeps no reference to this lease."""
         self._acquired[self] = owner
         self._handled_error = id(sys.exc_info()[1])
-        _kept.add(self)
+        _pinned.add(self)
 
-    def _stop_keeping(self) -> None:
+    def _unpin(self) -> None:
         self._acquired.pop(self, None)
-        _kept.leases.discard(self)
+        _pinned.leases.discard(self)
 
     def _give_up(self) -> None:
         was_in_use = self._is_in_use
         super()._give_up()
-        self._stop_keeping()
+        self._unpin()
         if was_in_use and self._keeper:
             (self._loan.end if self._loan else self._keeper.leave)()
 
@@ -226,7 +220,7 @@ class BaseLease(Hold):
         self._has_block = True
         if self._keeper and not self._loan:
             self._keeper.has_block = True
-        self._stop_keeping()  # the garbage collector may end the block of an abandoned generator or task
+        self._unpin()  # the garbage collector may end the block of an abandoned generator or task
 
     def _release_failed(self, failure: Error, error: BaseException | None) -> None:
         """Only log the failure if the client goes on releasing, or if the block has an exception of its own."""
@@ -259,7 +253,7 @@ class BaseLease(Hold):
         return masked(f"<{type(self).__name__} {', '.join(self.names)}>")
 
 
-class _Kept:
+class _Pinned:
     """The leases that `acquire` has returned and nobody has released."""
 
     def __init__(self) -> None:
@@ -267,14 +261,14 @@ class _Kept:
         self._prune_at = 0
 
     def add(self, lease: BaseLease) -> None:
-        """Keep a lease. Whenever their number has doubled, forget the lost ones, which nobody needs to release."""
+        """Pin a lease. Whenever their number has doubled, forget the lost ones, which nobody needs to release."""
         if len(self.leases) >= self._prune_at:
             self.leases.difference_update([each for each in self.leases.copy() if each._loss()])
             self._prune_at = max(2 * len(self.leases), 64)
         self.leases.add(lease)
 
 
-_kept = _Kept()
+_pinned = _Pinned()
 
 
 class BaseLock(Generic[Held]):
@@ -326,23 +320,23 @@ class BaseLock(Generic[Held]):
         is_inner_entry = self._share.mode == "reentrant" and self._names[0] in current_caller().holds
         return not is_inner_entry
 
-    def _refuse_mistakes(self, entry: Entry | None = None, *, is_blocking: bool = False) -> Loan | None:
+    def _refuse_mistakes(self, reentry: Reentry | None = None, *, is_blocking: bool = False) -> Loan | None:
         """Raise if the running code could only hang on this request, or would end it before its commit.
 
-        If it can borrow the locks instead of asking the store, return the loan. That takes an `entry`.
+        If it can borrow the locks instead of asking the store, return the loan. That takes a `reentry`.
         """
         if self._names and self._must_outlast_commit():
             refuse_open_transaction(self._names[0])
-        can_borrow = entry is not None and self._share.mode != "permits"
-        entry = entry or Entry(self._client, self._names)
-        lender = entry.lender(can_borrow=can_borrow)
+        can_borrow = reentry is not None and self._share.mode != "permits"
+        reentry = reentry or Reentry(self._client, self._names)
+        lender = reentry.lender(can_borrow=can_borrow)
         lender = lender if isinstance(lender, LockKeeper) else None
         is_reentrant = self._share.mode in ("reentrant", "shared")
         may_hang = lender is None or (lender.borrower is current_caller() and not is_reentrant)
         for name in self._names if self._options.wait is None and may_hang else ():
             refuse_deadlock(self._client, name, self._share, "pass the lease on, set `wait`, or use `locks.reentrant`")
             if is_blocking:
-                refuse_blocked_holder(self._client, name, self._share, is_kept_by_loop=entry.is_kept_by_loop())
+                refuse_blocked_holder(self._client, name, self._share, is_kept_by_loop=reentry.is_kept_by_loop())
         return Loan.of(lender, self._options.wait, is_reentrant=is_reentrant) if lender else None
 
     def _lease_to_release(self) -> Held | None:

@@ -13,17 +13,18 @@ from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
 from fencepost import _native
-from fencepost._checks.open_transactions import Request, frameworks, is_answered, request_of
+from fencepost._checks.open_transactions import HttpRequest, frameworks, is_answered, request_of
 from fencepost._locking import keepers
-from fencepost._locking.keepers import Keeper, LockKeeper, logger
+from fencepost._locking.keepers import Keeper, LockKeeper
 from fencepost._runtime import waiting_tasks
 from fencepost._runtime.callers import current_caller, running_loop
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Deadline, Span
 from fencepost._runtime.turns import Turn
 from fencepost.errors import Busy, Invalid
 
 
-class Entry:
+class Reentry:
     """How the running code stands to the kept locks when it asks for `names`."""
 
     def __init__(self, client: _native.Client, names: Sequence[str]) -> None:
@@ -34,7 +35,7 @@ class Entry:
     def lender(self, *, can_borrow: bool = True) -> Keeper | None:
         """Return the keeper from which the caller gets these locks. Raise if it could only wait for itself."""
         for keeper in self._overlapping():
-            keeper.look(None)
+            keeper.end_if_due(None)
             if keeper.is_over or not self._is_own(keeper):
                 continue
             if can_borrow and set(self._names) <= set(keeper.names):
@@ -47,14 +48,18 @@ class Entry:
                 )
         return None
 
-    def limit(self, wait: Span | None) -> Limit | None:
+    def refuse_self_wait(self) -> None:
+        """Raise if the caller keeps one of these locks. Use it for a request that cannot borrow them."""
+        self.lender(can_borrow=False)
+
+    def limit(self, wait: Span | None) -> WaitLimit | None:
         """Return the limit for a wait in the store, if it needs one."""
         if not self._keepers or (wait is not None and _native.seconds(wait) <= keepers.PATIENCE):
             return None
         first = min(self._names, default="")
         later = [each for each in self._keepers if each.is_kept and max(each.names) > first and self._is_own(each)]
         if later or any(each.is_kept and self._may_wait_for_us(each) for each in self._overlapping()):
-            return Limit(later, Deadline(None if wait is None else _native.seconds(wait)))
+            return WaitLimit(later, Deadline.after(wait))
         return None
 
     def is_contended(self) -> bool:
@@ -91,7 +96,7 @@ class Entry:
         return waiting_tasks.chain()
 
     @functools.cached_property
-    def _request(self) -> Request | None:
+    def _request(self) -> HttpRequest | None:
         return request_of(self._chain)
 
     def _is_own(self, keeper: Keeper) -> bool:
@@ -119,7 +124,7 @@ class Entry:
         return is_orphan or (self._is_grouped_below(keeper) and not (keeper.request and keeper.request.is_answered()))
 
 
-class Limit(NamedTuple):
+class WaitLimit(NamedTuple):
     """A wait that is cut short after `PATIENCE`."""
 
     later: list[Keeper]
@@ -150,7 +155,7 @@ class Loan:
 
     def __init__(self, keeper: LockKeeper, wait: Span | None, *, is_reentrant: bool) -> None:
         self.keeper = keeper
-        self._deadline = Deadline(None if wait is None else _native.seconds(wait))
+        self._deadline = Deadline.after(wait)
         self._is_nested = is_reentrant and keeper.borrower is current_caller()
         self.turn = Turn() if self._is_nested else Turn(keeper)
         keeper.users += 1

@@ -15,7 +15,8 @@ from typing import TYPE_CHECKING, cast
 from weakref import ref
 
 from fencepost._checks.deadlocks import is_generator
-from fencepost._runtime.tasks import awaits_worker_thread, cancellations
+from fencepost._runtime.tasks import cancellations
+from fencepost._runtime.thread_pools import awaits_worker_thread
 from fencepost.errors import Lost
 
 if TYPE_CHECKING:

@@ -15,9 +15,13 @@ from typing import Any, TypeVar
 
 from fencepost import _native
 from fencepost._checks.deadlocks import Hold, refuse_blocked_holder, refuse_deadlock
-from fencepost._checks.open_transactions import Work, is_answered, refuse_open_transaction, refuse_uncommitted_work
-from fencepost._locking.leases import logger
-from fencepost._locking.reentry import Entry
+from fencepost._checks.open_transactions import (
+    Work,
+    is_answered,
+    refuse_inside_own_transaction,
+    refuse_open_transaction,
+)
+from fencepost._locking.reentry import Reentry
 from fencepost._masking import masked
 from fencepost._once import shielded_work
 from fencepost._once.json_values import Codec
@@ -25,6 +29,7 @@ from fencepost._once.kept_keys import KeyKeeper
 from fencepost._once.payloads import bytes_or_json
 from fencepost._once.results import Results, finish, finish_async
 from fencepost._runtime.callers import EXCLUSIVE, current_caller
+from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run, run_async
 from fencepost._runtime.options import Span
 from fencepost.errors import Busy, Error, Invalid, Lost, NoResult, Unavailable, _is_late_refusal, _with_status
@@ -60,14 +65,14 @@ class Once:
             if is_blocking:
                 refuse_blocked_holder(self._client, self._lock, EXCLUSIVE)
         if not in_transaction:
-            refuse_uncommitted_work(self._lock)
+            refuse_inside_own_transaction(self._lock)
             refuse_open_transaction(self._lock, "transaction_once")
             self._work = Work(self._lock)
-        entry = Entry(self._client, [self._lock])
-        earlier = entry.lender()
+        reentry = Reentry(self._client, [self._lock])
+        earlier = reentry.lender()
         if isinstance(earlier, KeyKeeper) and earlier.text and earlier.payload == self.payload and not again:
             return earlier.text
-        entry.lender(can_borrow=False)
+        reentry.refuse_self_wait()
         return None
 
     @contextlib.contextmanager

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from fencepost import _native
 from fencepost._checks.open_transactions import Wait, Work
-from fencepost._locking.keepers import Keeper, logger
+from fencepost._locking.keepers import Keeper
+from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run
 from fencepost.errors import Error
 

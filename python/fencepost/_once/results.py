@@ -16,9 +16,9 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from fencepost._locking.decorators import is_observable
-from fencepost._locking.leases import logger
 from fencepost._once.json_values import Codec, encode, encode_exactly
 from fencepost._once.typed_strings import decode_typed, encode_typed
+from fencepost._runtime.logs import logger
 from fencepost._runtime.user_warnings import warn_after_work
 from fencepost.errors import Invalid
 

@@ -20,10 +20,10 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 
 from fencepost import _native
 from fencepost._checks.open_transactions import frameworks
-from fencepost._locking.leases import logger
 from fencepost._locking.own_tasks import delegate
 from fencepost._masking import masked
 from fencepost._runtime.callers import Caller, current_caller
+from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run_async
 from fencepost._runtime.tasks import until_ended
 from fencepost.errors import Lost, _with_status

@@ -14,9 +14,6 @@ from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
 
-# The modules whose frames run a job on a pooled thread.
-_POOLS = {"anyio._backends._asyncio", "asgiref.current_thread_executor", "concurrent.futures.thread"}
-
 
 class Share(NamedTuple):
     """How a request holds its lock."""
@@ -81,7 +78,7 @@ def callers_of_this_loop() -> set[Caller]:
 
 
 def has_ended(runner: Any) -> bool:
-    """Return whether a result of `running` or `pool_job` is over."""
+    """Return whether a result of `running` or `thread_pools.pool_job` is over."""
     if asyncio.isfuture(runner) or isinstance(runner, concurrent.futures.Future):
         return runner.done()
     return not runner.is_alive() if isinstance(runner, threading.Thread) else bool(runner.dead)
@@ -105,18 +102,6 @@ def running() -> object:
     if current_greenlet and current_greenlet().parent is not None:
         return current_greenlet()
     return threading.current_thread()
-
-
-def pool_job() -> Any:
-    """Return the future of the call that this thread runs for a pool, or None. The thread itself outlives the call."""
-    if not isinstance(running(), threading.Thread):
-        return None
-    for frame in stack(sys._getframe()):
-        if frame.f_globals.get("__name__") in _POOLS:
-            job = frame.f_locals.get("future") or getattr(frame.f_locals.get("self"), "future", None)
-            if job is not None:
-                return job
-    return None
 
 
 def stack(frame: FrameType | None) -> Iterator[FrameType]:

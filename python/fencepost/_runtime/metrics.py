@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import logging
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Literal
 
 from fencepost import _native
+from fencepost._runtime.logs import logger
 
 
 @dataclass(frozen=True)
@@ -52,4 +52,4 @@ def deliver(series: int, value: float) -> None:
         # It would most likely fail for each lock.
         if not _has_failed:
             _has_failed = True
-            logging.getLogger("fencepost").exception("the hook of `on_metric` has failed; this is logged only once")
+            logger.exception("the hook of `on_metric` has failed; this is logged only once")

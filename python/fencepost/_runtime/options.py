@@ -8,6 +8,8 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import NamedTuple, Union
 
+from fencepost import _native
+
 Span = Union[float, timedelta, str]
 """A time span: seconds, a timedelta, or a text such as "1m30s"."""
 
@@ -36,6 +38,11 @@ class Deadline:
 
     def __init__(self, wait: float | None) -> None:
         self._end = math.inf if wait is None else time.monotonic() + wait
+
+    @classmethod
+    def after(cls, wait: Span | None) -> Deadline:
+        """Return the deadline for a user's `wait` option."""
+        return cls(None if wait is None else _native.seconds(wait))
 
     def left(self, at_most: float = math.inf) -> float | None:
         """Return the wait timeout for the next step."""

@@ -2,12 +2,10 @@
 
 from __future__ import annotations
 
-import functools
-import logging
 import operator
 from typing import Any
 
-log_once = functools.cache(logging.getLogger("fencepost").warning)
+from fencepost._runtime.logs import log_once
 
 
 def private(owner: object, path: str, harm: str) -> Any:

@@ -24,6 +24,7 @@ from contextvars import Context
 from fencepost import _native, _os
 from fencepost._masking import masked
 from fencepost._runtime import metrics
+from fencepost._runtime.logs import logger
 
 _process_id = os.getpid()
 _fork_guards_by_process: dict[int, threading.RLock] = {}
@@ -36,7 +37,7 @@ _lock_directories: set[str] = set()
 def opens(client: _native.Client) -> None:
     """Note that this process opens a store."""
     if getattr(sys.modules.get("mod_wsgi"), "application_group", ""):
-        logging.getLogger("fencepost").warning(
+        logger.warning(
             "mod_wsgi runs this application in a sub-interpreter, where a reload or a stop may leave its locks held "
             "until they expire; set `WSGIApplicationGroup %{GLOBAL}`"
         )

@@ -11,7 +11,7 @@ from collections.abc import Coroutine, Iterator
 from contextvars import Context
 from typing import Any, TypeVar
 
-from fencepost._runtime.private_names import log_once, private
+from fencepost._runtime.logs import log_once
 
 Result = TypeVar("Result")
 
@@ -29,14 +29,6 @@ def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
     while awaited is not None:
         yield awaited
         awaited = getattr(awaited, "cr_await", None)
-
-
-def awaits_worker_thread(task: asyncio.Task[object] | None) -> bool:
-    """Return whether the task waits for a thread of AnyIO."""
-    if backend := getattr(sys.modules.get("anyio.abc"), "AsyncBackend", None):
-        private(backend, "run_sync_in_worker_thread", "a loss can cancel a request whose endpoint goes on in a thread")
-    names = (each.cr_code.co_name for each in (awaited_by(task) if task else ()) if hasattr(each, "cr_code"))
-    return "run_sync_in_worker_thread" in names
 
 
 def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:

@@ -8,16 +8,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import sys
-import threading
 import time
 from collections.abc import Callable, Iterator
 from contextvars import Context
 from typing import Any
 from weakref import WeakSet
 
-from fencepost._runtime.callers import pool_job, running, stack
-from fencepost._runtime.private_names import log_once, private
+from fencepost._runtime.callers import running
+from fencepost._runtime.private_names import private
+from fencepost._runtime.thread_pools import is_in_to_thread, pool_job, warn_if_job_is_hidden
 
 _HARM = "a lock that one task or thread takes for another may end before the commit"
 # A pool's thread can begin its job before the task has begun to wait for it.
@@ -34,6 +33,7 @@ def worker() -> Any:
 def chain(in_context: Callable[[], object] | None = None) -> list[Any]:
     """Return the `worker`, the task that waits for it, and so on. Those call `in_context` before they go on."""
     found = [worker()]
+    warn_if_job_is_hidden(found[0], _HARM)
     _let_task_begin_to_wait(found[0])
     while (waiter := _waiter(found[-1])) and waiter[0] not in found:
         task, context = waiter
@@ -76,19 +76,10 @@ def _captured(callback: object) -> Iterator[object]:
 
 
 def _let_task_begin_to_wait(job: Any) -> None:
-    if isinstance(job, threading.Thread) and job.name.startswith("AnyIO worker"):
-        log_once(f"this version of AnyIO hides the jobs of its threads, so {_HARM}; upgrade fencepost")
     if isinstance(job, asyncio.Task) or not hasattr(job, "add_done_callback") or job in _jobs_seen:
         return
     _jobs_seen.add(job)  # its task may have been cancelled, which must not delay each lock
     deadline = time.monotonic() + _SECONDS_FOR_TASK
-    is_for_task = isinstance(job, asyncio.Future) or _is_in_to_thread()
+    is_for_task = isinstance(job, asyncio.Future) or is_in_to_thread()
     while is_for_task and not _waiter(job) and time.monotonic() < deadline:
         time.sleep(0.001)
-
-
-def _is_in_to_thread() -> bool:
-    frames = (each for each in stack(sys._getframe()) if each.f_globals.get("__name__") == "concurrent.futures.thread")
-    items = (each.f_locals.get("self") for each in frames)
-    calls = (getattr(item, "fn", None) or getattr(item, "task", [None])[0] for item in items)  # `task` since 3.14
-    return any(isinstance(getattr(getattr(call, "func", None), "__self__", None), Context) for call in calls)

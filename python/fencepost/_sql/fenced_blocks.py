@@ -18,7 +18,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, TypeVar, Union
 
-from fencepost._checks.open_transactions import uncommitted_work
+from fencepost._checks.open_transactions import inside_own_transaction
 from fencepost._locking.leases import BaseLease, BaseLock
 from fencepost._sql import error_codes
 from fencepost._sql.error_codes import has_code, is_rejection, is_stale_fence, is_wrong_lock
@@ -256,7 +256,7 @@ class Block:
         """Turn the database's rejections into our errors. `is_row_gone` recognizes an ORM's error for a deleted row."""
         self.check_leases()
         try:
-            with uncommitted_work(lambda: not self.is_checked):
+            with inside_own_transaction(lambda: not self.is_checked):
                 yield
         except Error as error:
             if error is self._failure and self.has_committed and not error.applied:

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextvars import Context
 
-from fencepost._locking.leases import logger
+from fencepost._runtime.logs import logger
 from fencepost._sql.drivers import descriptor_of
 from fencepost._sql.strict_tables import Database
 

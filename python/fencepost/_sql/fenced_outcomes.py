@@ -11,7 +11,8 @@ import contextlib
 from collections.abc import AsyncIterator, Iterable, Iterator
 from typing import Any
 
-from fencepost._locking.leases import BaseLease, BaseLock, logger
+from fencepost._locking.leases import BaseLease, BaseLock
+from fencepost._runtime.logs import logger
 from fencepost.errors import CommitUnknown, Error
 
 # The SQLSTATE classes with which a server or a pooler can end a session after the commit has taken effect.

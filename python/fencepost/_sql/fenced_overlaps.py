@@ -14,8 +14,8 @@ import contextlib
 from collections.abc import AsyncIterator, Iterator
 from contextvars import ContextVar
 
-from fencepost._locking.leases import logger
 from fencepost._runtime.callers import current_caller
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Deadline
 from fencepost._runtime.turns import Turn
 from fencepost._sql.fenced_blocks import Block

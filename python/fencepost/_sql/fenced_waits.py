@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import time
 
-from fencepost import _native
-from fencepost._locking.leases import BaseLock, logger
+from fencepost._locking.leases import BaseLock
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Deadline, Span
 from fencepost.errors import Busy, Invalid
 
@@ -32,7 +32,7 @@ class RowWait:
             if wait is not None:
                 raise Invalid("`wait` is for a lease that you already hold; pass it to `locks.lock(…)` instead")
             wait = given._options.wait
-        self._deadline = Deadline(None if wait is None else _native.seconds(wait))
+        self._deadline = Deadline.after(wait)
 
     def begin(self) -> None:
         """Note that the block begins to wait for its turn, or for its rows."""

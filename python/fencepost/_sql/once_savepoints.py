@@ -8,7 +8,7 @@ import re
 from collections.abc import Hashable, Sequence
 from typing import Any
 
-from fencepost._locking.leases import logger
+from fencepost._runtime.logs import logger
 from fencepost._sql import error_codes
 from fencepost._sql.advisory_locks import Request, Statement
 from fencepost._sql.error_codes import has_code

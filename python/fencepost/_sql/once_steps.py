@@ -31,12 +31,12 @@ from typing import Any, TypedDict, TypeVar
 
 from fencepost import _native
 from fencepost._checks import open_transactions
-from fencepost._locking.leases import logger
 from fencepost._once.claimed_keys import clear_http_status
 from fencepost._once.json_values import Codec
 from fencepost._once.payloads import fingerprint
 from fencepost._once.results import Results, finish, finish_async
 from fencepost._once.typed_strings import decode_typed
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Span
 from fencepost._runtime.tasks import left_by_gather, postponing_cancellation, until_ended, with_grace
 from fencepost._runtime.turns import Turn
@@ -204,7 +204,7 @@ class TransactionOnce:
         self._is_working = True
         before = _calls.set((*_calls.get(), self))
         try:
-            with open_transactions.uncommitted_work():
+            with open_transactions.inside_own_transaction():
                 if self._transaction.is_async:
                     return await finish_async(work)
                 return finish(work, "transaction_once_async")

@@ -16,8 +16,9 @@ import redis
 
 import fencepost
 from fencepost import _native
-from fencepost._locking.leases import logger, logging_errors
+from fencepost._locking.leases import logging_errors
 from fencepost._runtime.callers import has_ended, running
+from fencepost._runtime.logs import logger
 
 # In seconds.
 _MAX_RENEWAL_INTERVAL = 10

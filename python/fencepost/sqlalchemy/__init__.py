@@ -15,8 +15,8 @@ from sqlalchemy.util import await_only
 
 from fencepost._frameworks import watch_frameworks
 from fencepost._frameworks.sqlalchemy_writes import has_changes, is_autocommit
-from fencepost._locking.leases import logger
 from fencepost._once.json_values import Codec, Plain
+from fencepost._runtime.logs import logger
 from fencepost._runtime.options import Span
 from fencepost._runtime.turns import Turn
 from fencepost._sql.advisory_locks import Request, outside_transaction

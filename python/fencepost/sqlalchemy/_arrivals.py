@@ -16,7 +16,7 @@ from typing import Any
 import sqlalchemy as sa
 from sqlalchemy.orm import InstanceState, ORMExecuteState, Session
 
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 
 # Only its text shows whether a statement locks.
 LOCKING = re.compile(r"\bFOR\s+(NO\s+)?(KEY\s+)?(UPDATE|SHARE)\b|\bLOCK\s+IN\s+SHARE\s+MODE\b", re.IGNORECASE)

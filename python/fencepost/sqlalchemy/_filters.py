@@ -17,7 +17,7 @@ import sqlalchemy as sa
 from sqlalchemy.orm import Load, LoaderCriteriaOption, RelationshipProperty, Session
 
 from fencepost._frameworks.sqlalchemy_writes import session_of
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 from fencepost._runtime.user_warnings import warn
 
 _filtered: WeakKeyDictionary[Session, set[tuple[RelationshipProperty[Any], bool]]] = WeakKeyDictionary()
@@ -49,11 +49,7 @@ def _note_filters(connection: object, _cursor: object, _sql: str, _values: objec
     try:
         if options := query._with_options:
             _filtered.setdefault(session, set()).update(_filters_in(options))
-    except (
-        AttributeError,
-        LookupError,
-        TypeError,
-    ):  # the user's statement must not fail because of us
+    except (AttributeError, LookupError, TypeError):  # the user's statement must not fail because of us
         log_once(
             "this version of SQLAlchemy keeps loader options in an unknown way, so a lock may drop the filter of a "
             "loaded relationship without a warning; upgrade fencepost"

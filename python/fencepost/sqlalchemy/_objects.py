@@ -12,7 +12,7 @@ from sqlalchemy import orm
 from sqlalchemy.orm import InstanceState, Mapper, Session
 from sqlalchemy.sql import visitors
 
-from fencepost._runtime.private_names import log_once
+from fencepost._runtime.logs import log_once
 from fencepost._sql.strict_tables import batches
 from fencepost.sqlalchemy._rows import EAGER, matching
 

@@ -1,1 +1,1 @@
-"""What may refuse a call or warn about it, because of what the program is doing around it."""
+"""Checks of what the program is doing around a call, such as a deadlock or an open transaction."""

@@ -1,8 +1,13 @@
-"""What the core asks of the program's frameworks. The package `_frameworks` answers.
+"""The seam between the core and the program's frameworks. The package `_frameworks` implements it.
 
-There are three questions: is a transaction open, which have uncommitted writes of this work, and when do those end.
-A lock is refused before its work if the answer to the first is yes. The other two decide how long it stays held: see
-`_locking/keepers.py`. A web framework also says whether its request is answered, after which no error may undo it.
+The core asks each `Framework` three questions:
+
+1. Has the program opened a transaction around the running code? If so, the lock is refused before its work begins.
+2. Which transactions have uncommitted writes of this `Work`? The lock then stays held; see `_locking/keepers.py`.
+3. When do they end? Each such `Transaction` tells its `Watcher`s, which can then release their locks.
+
+A web framework also reports how far its `HttpRequest` has got. Once the response has begun, we must not raise an error,
+because that would roll back writes that the client believes to be stored.
 """
 
 from __future__ import annotations
@@ -24,20 +29,20 @@ UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
 Result = TypeVar("Result")
 
 Wait = Callable[[_native.Call], Any]
-"""Waits for a call to the store, in the way that suits the code that ends a transaction."""
+"""Waits for a call to the store. The framework supplies it, since only it knows whether a commit may block."""
 
 is_in_test = False
 """Whether a `MemoryStore` is active."""
 
 
 class Watcher(Protocol):
-    """Something that lasts until transactions have ended."""
+    """A lock or key that stays held until the transactions that it watches have ended."""
 
     def check_commit(self) -> None:
-        """Raise if they must not commit."""
+        """Raise if those transactions must not commit."""
 
     def end_if_due(self, wait: Wait | None) -> None:
-        """Note that one of them may have ended."""
+        """End if the last of those transactions has ended."""
 
 
 class Transaction:
@@ -50,11 +55,11 @@ class Transaction:
         self.watchers: list[Watcher] = []
 
     def is_open(self) -> bool:
-        """Return whether it can still commit. A framework also notices here the ends of which it hears nothing."""
+        """Return whether it can still commit. Override this if the transaction can end without an event."""
         return not self._has_ended
 
     def check_commit(self) -> None:
-        """Raise if it must not commit."""
+        """Raise if a watcher forbids the commit, as it does when its lock is lost."""
         for watcher in self.watchers:
             watcher.check_commit()
 
@@ -71,62 +76,62 @@ class HttpRequest(Protocol):
     task: Any
 
     def is_same(self, other: HttpRequest | None) -> bool:
-        """Return whether both are one request. A middleware can spread it over several tasks."""
+        """Return whether both stand for the same request, which a middleware can spread over several tasks."""
 
     def is_answered(self) -> bool:
-        """Return whether the client may have got its status."""
+        """Return whether the client may have received the status of the response."""
 
     def is_in_background(self, *, in_any_task: bool = False) -> bool:
-        """Return whether it runs the work that follows its response, and comes before its clean-up."""
+        """Return whether it is running a background task, which comes after the response and before the clean-up."""
 
     def is_in_set_up(self) -> bool:
-        """Return whether it prepares what its endpoint needs."""
+        """Return whether it is setting up the dependencies of its endpoint."""
 
     def is_in_clean_up(self) -> bool:
-        """Return whether it ends what it has prepared, such as a lock or a session."""
+        """Return whether it is closing those dependencies, such as a lock or a session."""
 
     def call_at_end(self, is_needed: Callable[[], bool], callback: Callable[[], object]) -> None:
-        """Call back once all its tasks have ended, if that is still needed."""
+        """Call `callback` once all tasks of the request have ended, unless `is_needed` returns False by then."""
 
 
 class Framework:
-    """The answers for one library. The defaults suit one that has nothing to say."""
+    """What the core needs from one library. A subclass overrides only the methods that concern its library."""
 
     is_recording = False
     """Whether it records the writes of each `Work`."""
 
     async def prepare(self) -> None:
-        """Find out what the other methods need, if that takes a wait."""
+        """Fetch what `refuse_open_transaction` needs to know, since that method cannot wait."""
 
     def refuse_open_transaction(self, name: str, instead: str) -> None:
         """Raise if the program has opened a transaction around the running code. Recommend the function `instead`."""
 
     def begin(self, work: Work) -> None:
-        """Note that work begins."""
+        """Begin to record the writes of this work. It is called only if `is_recording` is set."""
 
     def uncommitted(self, work: Work) -> list[Transaction]:
         """Return the transactions that may have uncommitted writes of the work."""
         return []
 
     def why_never_committed(self, work: Work, *, is_task_ending: bool) -> str | None:
-        """Return what to do, if nobody can commit the work's writes because it has run in a task of ours."""
+        """If the work has run in a task of ours and nobody can commit its writes, return advice for the error."""
         return None
 
     def request_of(self, chain: Sequence[Any]) -> HttpRequest | None:
         """Return the request that one of these workers serves."""
         return None
 
-    # Work outside a request has nobody to look after its connections, so the framework does.
+    # A framework looks after its connections only around a request. These hooks let it do so around our work too.
 
     def before_blocking_job(self) -> None:
-        """Prepare this thread's connections for a run."""
+        """Prepare this thread's connections for a run of a job."""
 
     def around_job(self) -> contextlib.AbstractContextManager[None]:
-        """Do the same for the task that the block starts."""
+        """Prepare the connections of the task that the `with` block starts for a job."""
         return contextlib.nullcontext()
 
     def in_own_task(self, work: Awaitable[Result]) -> Awaitable[Result]:
-        """Wrap work that is all that a task of ours does."""
+        """Wrap work that runs in a task of ours, to clean up what the library has created for that task."""
         return work
 
     def needs_caller(self) -> bool:
@@ -146,16 +151,20 @@ _own_transactions: ContextVar[tuple[Callable[[], bool], ...]] = ContextVar("fenc
 
 
 class Work:
-    """The work under one lock or key: all code that inherits the context, for as long as something refers to this."""
+    """The code that runs under one lock or key, including the tasks and threads that inherit its context.
+
+    The context refers to this object only weakly, so recording stops when the lease is dropped.
+    """
 
     is_over = False
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.records: dict[Framework, Any] = {}
+        """What each framework has recorded about this work."""
         self._ref = own = ref(self)
         self.chain: list[ref[Any]] = []
-        """The workers that were waiting when it began. One of them may get the lease, so the work includes them."""
+        """The worker that has taken the lock, and the tasks that waited for it. Any of them may use the lease."""
 
         def join() -> None:
             _works.set((*(each for each in _works.get() if each()), own))
@@ -176,7 +185,7 @@ class Work:
         return self._ref in _works.get()
 
     def includes(self, worker: Any) -> bool:
-        """Return False for a task or thread that was started under the lock and goes on in the background."""
+        """Return whether a worker's writes count. They don't if the work has started it and left it running."""
         return worker is None or has_ended(worker) or worker in waiting_tasks.chain() or bool(request_of([worker]))
 
     def uncommitted(self) -> list[Transaction]:
@@ -184,7 +193,10 @@ class Work:
         return [each for framework in frameworks for each in framework.uncommitted(self)]
 
     def refusal(self, *, is_task_ending: bool = False, why: str | None = None) -> Invalid | None:
-        """Return the error for work whose writes nobody can commit, so that keeping its lock would be of no use."""
+        """Return an error if nobody can commit the writes of the work, since keeping its lock would not help then.
+
+        `why` is the caller's own advice, if it already knows that no commit will come.
+        """
         for framework in frameworks:
             why = framework.why_never_committed(self, is_task_ending=is_task_ending) or why
         if why is None:
@@ -201,7 +213,7 @@ def request_of(chain: Sequence[Any]) -> HttpRequest | None:
 
 
 def is_answered(request: HttpRequest | None = None) -> bool:
-    """Return whether an error would come too late for the request, by default that of the running code."""
+    """Return whether the request's response has begun. The default is the request of the running code."""
     request = request or request_of(waiting_tasks.chain())
     return request is not None and request.is_answered()
 
@@ -229,7 +241,10 @@ def refuse_open_transaction(name: str, instead: str = "transaction_lock") -> Non
 
 @contextlib.contextmanager
 def inside_own_transaction(is_uncommitted: Callable[[], bool] = lambda: True) -> Iterator[None]:
-    """Mark the block as the work of one of our transactions. A task or a hook can outlast that."""
+    """Mark the block as the work of `fenced` or `transaction_once`.
+
+    The mark ends with the block or with the commit, because a task or a commit hook may call `once` after that.
+    """
     checks = [is_uncommitted]  # a reset of the variable would miss the tasks that have copied it
     _own_transactions.set(
         (*(work for work in _own_transactions.get() if work()), lambda: any(check() for check in checks))

@@ -1,4 +1,4 @@
-"""The answers of Django, SQLAlchemy and Starlette to the questions in `_checks/open_transactions.py`.
+"""Implements the seam of `_checks/open_transactions.py` for Django, SQLAlchemy and Starlette.
 
 These modules import no framework that the program has not imported. That is why they are not in `django/` and
 `sqlalchemy/`, which load much of their library, and need a recent version of it.
@@ -14,6 +14,6 @@ from fencepost._frameworks.starlette_requests import Starlette
 
 @functools.cache
 def watch_frameworks() -> None:
-    """Begin to answer. Call this when the program opens a store."""
+    """Register the frameworks with the core. Call this when the program opens a store."""
     frameworks[:] = [Django(), SQLALCHEMY, Starlette()]
     SQLALCHEMY.watch()

@@ -30,7 +30,7 @@ _UNSEEN = "a lock may end before the commit of an `atomic` block"
 
 
 class Django(Framework):
-    """Django doesn't tell what a block has written, so each open one counts as having uncommitted writes."""
+    """Django doesn't report what a block has written, so each open one counts as having uncommitted writes."""
 
     async def prepare(self) -> None:
         """Give the caller of `async_to_sync` a moment to answer, so that a refusal can come before the work."""
@@ -69,7 +69,10 @@ class Django(Framework):
 
 
 class _Block(Transaction):
-    """Django has no hook before a commit or after a rollback, so we wrap the connection's methods until then."""
+    """The transaction of an `atomic` block.
+
+    Django has no hook before a commit or after a rollback, so we wrap this connection's methods until the block ends.
+    """
 
     @classmethod
     def of(cls, connection: Any) -> _Block:
@@ -95,7 +98,7 @@ class _Block(Transaction):
         try:
             self.check_commit()
         except Lost:
-            self._rollback()  # Django does so only after an error of the database
+            self._rollback()  # Django itself rolls back only after a database error
             raise
         self._end_with("commit")
 
@@ -106,7 +109,7 @@ class _Block(Transaction):
         self._end_with("close")
 
     def _end_with(self, method: str) -> None:
-        self._wrapped[method]()  # after a failure, Django calls the next of the three
+        self._wrapped[method]()  # if a commit fails, Django rolls back, and if that fails, it closes
         self._unwrap()
         self.end(run, is_committed=method == "commit")
 

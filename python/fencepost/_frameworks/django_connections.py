@@ -48,9 +48,10 @@ def close_broken() -> None:
 
 @contextlib.contextmanager
 def closing_broken() -> Iterator[None]:
-    """Do the same in the thread of Django's async queries, before those of a task that the block starts.
+    """Close the broken connections of the thread that runs Django's async queries, before the block's task uses it.
 
-    That thread works in order. The block does not wait for it, since another job may keep it busy.
+    That thread runs its jobs in order, so this comes before the task's queries. The block does not wait for it,
+    since another job may keep the thread busy.
     """
     with contextlib.ExitStack() as ends:
         if "django.db" in sys.modules:

@@ -1,6 +1,9 @@
-"""Reports the commits and ends of SQLAlchemy's transactions.
+"""Tells the keepers of locks when a transaction of SQLAlchemy is about to commit, and when it has ended.
 
-We refer to them only weakly, so that the garbage collector can still end a session that the program has dropped.
+A session has events for both. A plain connection has none after its commit, so we wrap the methods of its engine's
+dialect, but only once a lock has to wait for such a connection.
+
+We refer to transactions only weakly, so that the garbage collector can still end a session that was dropped.
 """
 
 from __future__ import annotations
@@ -17,8 +20,8 @@ from fencepost._runtime.callers import running_loop
 from fencepost._runtime.native_calls import run, run_async
 from fencepost.errors import Lost
 
-_of_sessions: WeakKeyDictionary[Any, list[_OfSession]] = WeakKeyDictionary()
-_of_connections: WeakValueDictionary[int, _OfConnection] = WeakValueDictionary()
+_of_sessions: WeakKeyDictionary[Any, list[_SessionTransaction]] = WeakKeyDictionary()
+_of_connections: WeakValueDictionary[int, _ConnectionTransaction] = WeakValueDictionary()
 """By the id of the pool's proxy of the connection, which is all that a dialect gets."""
 _wrapped_dialects: WeakSet[Any] = WeakSet()
 
@@ -33,9 +36,9 @@ def listen_to_sessions(listen: Callable[..., None], session_class: type) -> None
 
         return listener
 
-    listen(session_class, "before_commit", tell(_OfSession.check_commit))
-    listen(session_class, "after_commit", tell(_OfSession.note_commit))
-    listen(session_class, "after_transaction_end", tell(_OfSession.note_end))
+    listen(session_class, "before_commit", tell(_SessionTransaction.check_commit))
+    listen(session_class, "after_commit", tell(_SessionTransaction.note_commit))
+    listen(session_class, "after_transaction_end", tell(_SessionTransaction.note_end))
 
 
 def of_session(session: Any) -> Transaction:
@@ -43,7 +46,7 @@ def of_session(session: Any) -> Transaction:
     innermost = session.get_nested_transaction() or session.get_transaction()
     watched = _of_sessions.setdefault(session, [])
     if not watched or watched[-1].levels[0]() is not innermost:
-        watched.append(_OfSession(session, innermost))
+        watched.append(_SessionTransaction(session, innermost))
     return watched[-1]
 
 
@@ -51,12 +54,14 @@ def of_connection(connection: Any) -> Transaction:
     """Return the open transaction of a connection that no session owns."""
     watched = _of_connections.get(id(connection.connection))
     if watched is None or not watched.is_open():
-        watched = _of_connections[id(connection.connection)] = _OfConnection(connection)
+        watched = _of_connections[id(connection.connection)] = _ConnectionTransaction(connection)
     watched.has_savepoint |= connection.in_nested_transaction()
     return watched
 
 
-class _OfSession(Transaction):
+class _SessionTransaction(Transaction):
+    """The transaction of a session, as seen from the savepoint in which the work has ended."""
+
     _has_just_committed = False
     _is_undone = False
 
@@ -83,8 +88,8 @@ class _OfSession(Transaction):
             self.end(_wait, is_committed=not self._is_undone)
 
 
-class _OfConnection(Transaction):
-    """A connection has events only before its commit and rollback, so we wrap the methods of its engine's dialect."""
+class _ConnectionTransaction(Transaction):
+    """The transaction of a plain connection. Each `do_` method stands in for the dialect's method of that name."""
 
     has_savepoint = False
     _is_undone = False
@@ -115,7 +120,8 @@ class _OfConnection(Transaction):
         self.end(_wait, is_committed=False)
 
     def do_rollback_to_savepoint(self, rollback: Callable[..., None], connection: Any, name: str) -> None:
-        self._is_undone |= self.has_savepoint  # it may be another savepoint, but then `once` only lacks its result
+        # We cannot tell whether this savepoint has the work's writes. If it hasn't, `once` merely stores no result.
+        self._is_undone |= self.has_savepoint
         rollback(connection, name)
 
 
@@ -131,7 +137,7 @@ def _reporting(method: Callable[..., None], name: str) -> Callable[..., None]:
 
 
 def _wait(call: _native.Call) -> Any:
-    """Let the event loop go on, if this is the commit of an `AsyncSession`."""
+    """Wait for the store. In the commit of an `AsyncSession`, do so without blocking the event loop."""
     if "greenlet" in sys.modules and running_loop():
         from sqlalchemy import exc, util
 

@@ -57,10 +57,11 @@ def _wrap_lookup() -> None:
     probe = ScopedRegistry(object, lambda: "scope")
     session = probe()
     if getattr(probe, "registry", None) != {"scope": session}:
-        return logger.warning(
+        logger.warning(
             "this version of SQLAlchemy keeps scoped sessions in an unknown way, so one that work gets in a task of "
             "its own stays open; call `remove()` at the end of such work, or upgrade fencepost"
         )
+        return
     ScopedRegistry.__call__ = noting  # type: ignore[method-assign,assignment]
     _earlier.extend(each for each in gc.get_objects() if type(each) is ScopedRegistry and each is not probe)
 
@@ -85,6 +86,7 @@ def has_own() -> bool:
 
 
 def _own() -> list[tuple[Any, object]]:
+    """Return each registry that has a session for the running task of ours, with the key of that session."""
     used = _registries.get()
     if used is None or not (registries := used.union(_earlier)):
         return []

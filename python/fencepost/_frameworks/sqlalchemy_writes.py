@@ -31,11 +31,13 @@ _begun: ContextVar[tuple[tuple[ref[Any], ref[Any]], ...]] = ContextVar("fencepos
 _sessions: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
 """The session of each connection."""
 _flushes: WeakKeyDictionary[Any, ref[Any]] = WeakKeyDictionary()
+"""The latest flush of each session, until its transaction ends."""
 _inspect: Callable[[object], Any]
+"""`sqlalchemy.inspect`, once the program has imported SQLAlchemy."""
 
 
 class SQLAlchemy(Framework):
-    """Has a `_Writes` for each work that has used it."""
+    """Keeps a `_Writes` in the records of each work that has used SQLAlchemy."""
 
     in_own_task = staticmethod(sqlalchemy_scopes.closing)
 
@@ -56,12 +58,11 @@ class SQLAlchemy(Framework):
         return [*map(sqlalchemy_ends.of_session, sessions), *map(sqlalchemy_ends.of_connection, connections)]
 
     def why_never_committed(self, work: Work, *, is_task_ending: bool) -> str | None:
-        """Explain the session that an `async_scoped_session` has given to our task."""
+        """Return advice if the writes are in a session that an `async_scoped_session` has made for our task."""
         if self not in work.records:
             return None
-        if not (
-            _writes(work).are_dropped or (is_task_ending and sqlalchemy_scopes.has_own() and any(_uncommitted(work)))
-        ):
+        will_be_dropped = is_task_ending and sqlalchemy_scopes.has_own() and any(_uncommitted(work))
+        if not (_writes(work).are_dropped or will_be_dropped):
             return None
         return (
             "the work has a task of its own, and so its own `async_scoped_session`: load its objects and call "
@@ -76,6 +77,7 @@ class _Writes:
     """What one work has done with sessions and connections."""
 
     are_dropped = False
+    """Whether we have closed a session that had uncommitted writes of the work."""
 
     def __init__(self) -> None:
         self.uses: WeakKeyDictionary[Any, _Use] = WeakKeyDictionary()
@@ -206,7 +208,7 @@ def _note_change(state: Any, *_: object) -> None:
 
 
 def _is_flushing(session: Any) -> bool:
-    """No event follows a flush that finds nothing to do."""
+    """Return whether a flush is under way. No event follows one that finds nothing to do, so we ask the flush."""
     flush = _flushes.get(session)
     return bool(flush and getattr(flush(), "has_work", False))
 
@@ -222,8 +224,8 @@ def _note_statement(connection: Any, _cursor: object, statement: str, *_: object
         use = None if session is None else writes.use(session)
         if not (_WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection)):
             continue
-        is_sessions = session is not None and session.in_transaction() and not _has_joined(session, connection)
-        transaction = (session if is_sessions else connection).get_transaction()
+        belongs_to_session = session is not None and session.in_transaction() and not _has_joined(session, connection)
+        transaction = (session if belongs_to_session else connection).get_transaction()
         # Any query of the work can flush the changes that were made before the lock.
         if transaction in writes.senders or not (use and _is_flushing(session)) or use.has_changes(session):
             writes.senders[transaction] = ref(worker())

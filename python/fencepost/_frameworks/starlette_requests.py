@@ -1,7 +1,8 @@
 """Tells how far a request of Starlette or FastAPI has got.
 
-They don't tell a library where it runs, so we look at the modules of the task's frames. The one private name is the
-variable `response_started`. Without it a request counts as answered, so a commit after a loss only logs an error.
+Neither has an API for that, so we look at which of their modules are on the task's stack. Whether the response has
+begun comes from Starlette's local variable `response_started`. If a release removes it, each request counts as
+answered, so a commit after a loss only logs an error.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class _Request:
     def is_answered(self) -> bool:
         own = (each for each in self._applications if _module(each).startswith("starlette."))
         flags = {each.f_locals.get("response_started") for each in own}
-        return True in flags or False not in flags
+        return True in flags or False not in flags  # without any flag, assume that it is
 
     def is_in_background(self, *, in_any_task: bool = False) -> bool:
         tasks = self._tasks() if in_any_task else [self.task]
@@ -54,22 +55,22 @@ class _Request:
         return any(_module(each).startswith("fastapi.") for each in exiting)
 
     def call_at_end(self, is_needed: Callable[[], bool], callback: Callable[[], object]) -> None:
-        def look(_task: object) -> None:
+        def call_if_last(_task: object) -> None:
             if not is_needed():
                 return
             if others := self._tasks():
-                others[0].add_done_callback(look)
+                others[0].add_done_callback(call_if_last)
             else:
                 callback()
 
-        self.task.get_loop().call_soon_threadsafe(self.task.add_done_callback, look)
+        self.task.get_loop().call_soon_threadsafe(self.task.add_done_callback, call_if_last)
 
     def _tasks(self) -> list[asyncio.Task[Any]]:
         return [task for task in asyncio.all_tasks(self.task.get_loop()) if self.is_same(_Request(task))]
 
 
 def _frames(task: asyncio.Task[Any]) -> list[FrameType]:
-    """The outermost frame comes first."""
+    """Return the frames of a running or suspended task, the outermost first."""
     if task is running():
         return list(stack(sys._getframe(1)))[::-1]
     return [frame for each in awaited_by(task) if (frame := getattr(each, "cr_frame", None))]

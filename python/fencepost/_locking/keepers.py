@@ -1,10 +1,13 @@
-"""Keeps a lock that would end while the writes of its work are uncommitted, as a database keeps a row lock.
+"""Keeps a lock held while the writes of its work are uncommitted, as a database keeps a row lock.
 
-Otherwise the next holder would read the old rows. The lock then ends with the last of those transactions, or with its
-HTTP request. `reentry.py` deals with the consequence: locks that were taken one after the other become nested.
+Otherwise the next holder would read the old rows. When the program releases such a lease, its `Keeper` takes over. It
+watches the transactions that have those writes, and releases the lock when the last one ends, or when the HTTP request
+does. Locks that the program takes one after the other thus become nested, which `reentry.py` deals with.
 
-A commit after a loss is refused, unless the request is answered: its client would never hear of the rollback.
-Rejected: an error at the release, which comes after the work, and in FastAPI even after the response.
+If a kept lock is lost, the commit raises `Lost`. Once the response has begun, we only log an error and let it commit,
+because the client would never hear of the rollback.
+
+Rejected: raising an error at the release, since the work has run by then, and the response may have been sent.
 """
 
 from __future__ import annotations
@@ -35,12 +38,13 @@ class Keeper:
     """Locks or a key that end once nobody uses them and the transactions of their work have ended."""
 
     watched: ClassVar[WeakSet[Keeper]] = WeakSet()
-    """Those that are kept, and those that a background task of their request may need."""
+    """The keepers that are kept, and those whose locks a background task of the same request may ask for."""
     guard = threading.RLock()
     _kept: ClassVar[set[Keeper]] = set()
     _sweeper: threading.Timer | None = None
 
     users = 1
+    """How many leases use the locks or wait to borrow them."""
     is_over = False
     has_block = False
     """Whether the first lease ends with a `with` block, so that no other task will release it."""
@@ -63,11 +67,11 @@ class Keeper:
         return self in self._kept
 
     def committer(self) -> Any:
-        """Return the innermost worker that has had the lock, or waited for it, and still runs. It should commit."""
+        """Return the worker that we expect to commit: the innermost one of `chain` that is still running."""
         return next(iter(self._workers()), None)
 
     def keep(self, transactions: Sequence[Transaction], *, has_failed: bool = False) -> None:
-        """Last until these transactions have ended. Call `leave` next."""
+        """Stay held until these transactions have ended. The caller must then call `leave`."""
         with self.guard:
             for transaction in set(transactions).difference(self._transactions):
                 self._transactions.append(transaction)
@@ -98,24 +102,24 @@ class Keeper:
         """Raise if the transactions must not commit."""
 
     def end_if_due(self, wait: Wait | None) -> None:
-        """End if the time has come."""
+        """End if the last user and transaction have ended. Without `wait`, locks are released in the background."""
         with self.guard:
-            is_due = self.is_kept and not self.users and not self._is_needed()
+            is_due = self.is_kept and not self.users and not self._awaits_transactions()
             if is_due:
                 self._forget()
         if is_due:
-            with contextlib.suppress(Lost):  # a fork
+            with contextlib.suppress(Lost):  # in the child of a fork, the lease belongs to the parent
                 self._end(wait)
 
     def stop_waiting(self) -> None:
-        """End without the transactions."""
+        """End as soon as nobody uses the locks, even if the transactions are still open."""
         self._is_waiting = False
         self.end_if_due(None)
 
     def _workers(self) -> list[Any]:
         return [worker for each in self.chain if (worker := each()) and not has_ended(worker)]
 
-    def _is_needed(self) -> bool:
+    def _awaits_transactions(self) -> bool:
         return self._is_waiting and any(each.is_open() for each in self._transactions)
 
     def _end(self, wait: Wait | None) -> None:
@@ -144,7 +148,7 @@ class Keeper:
 
     @staticmethod
     def _sweep() -> None:
-        """Notice the transactions that end without an event, as by the garbage collector, and those that never do."""
+        """Poll the keepers, since the garbage collector ends a transaction without an event, and some never end."""
         try:
             for keeper in Keeper._kept.copy():
                 keeper.end_if_due(run)
@@ -189,23 +193,27 @@ class LockKeeper(Keeper):
         return loss_of(self.native)
 
     def stays_after(self, work: Work | None, *, has_failed: bool) -> bool:
-        """Note that the work of a lease has ended. Return False if that lease must release the locks itself."""
+        """Keep the locks after this work if they are still needed. Return False if its lease must release them."""
         transactions = work.uncommitted() if work else []
         if work:
             work.is_over = True
-        if work and work.chain and not transactions and not work.is_inherited() and _is_in_clean_up():
-            transactions = [_UnseenWrites()]
+            is_unwatched = bool(work.chain) and not work.is_inherited()
+            if is_unwatched and not transactions and _is_in_clean_up():
+                transactions = [_UnseenWrites()]
+
         if loss := self.loss():
-            return not has_failed and bool(transactions or self._is_needed()) and self._is_too_late_for(loss)
+            awaits_commit = not has_failed and bool(transactions or self._awaits_transactions())
+            return awaits_commit and self._excuse_if_answered(loss)
+
         with self.guard:
-            if not (transactions or self._is_needed() or self.users > 1):
+            if not (transactions or self._awaits_transactions() or self.users > 1):
                 self._forget()
                 return False
         self.keep(transactions, has_failed=has_failed)
         return True
 
     def warn_if_it_blocks_requests(self) -> None:
-        """Call this after the work of a blocking lease. Only then is it certain that a request holds it for longer."""
+        """Warn if a blocking lease outlasts its endpoint. That is certain only after its work, so call it then."""
         if self.request or (self._is_from_set_up and _is_in_clean_up()):
             log_once(
                 "a request holds a blocking lock beyond its endpoint, so the waiters can use up the server's threads "
@@ -214,10 +222,11 @@ class LockKeeper(Keeper):
 
     def check_commit(self) -> None:
         """Raise after a loss, since the next holder may have read the old rows."""
-        if not self.is_over and (loss := self.loss()) and not self._is_too_late_for(loss):
+        if not self.is_over and (loss := self.loss()) and not self._excuse_if_answered(loss):
             raise Lost(f"{loss}; the transaction cannot commit the writes that were made under it", lock=loss.lock)
 
-    def _is_too_late_for(self, loss: Lost) -> bool:
+    def _excuse_if_answered(self, loss: Lost) -> bool:
+        """If the response has begun, log the loss, give up the locks and return True, so that the commit goes ahead."""
         if not is_answered(self.request):
             return False
         logger.error("%s; its request is answered, so it still commits, and another holder may overwrite that", loss)

@@ -49,7 +49,7 @@ class BaseLease(Hold):
     _is_left_to_keeper = False
     """Whether the program has released the lease, and its locks stay held."""
     _is_retried_on_error = False
-    """Whether it is a job's, whose next attempt must not wait for the transaction of a failed one."""
+    """Whether the lease is a job's, whose next attempt must not wait for the transaction of a failed attempt."""
     _work_until: float | None = None
 
     def __init__(
@@ -158,7 +158,10 @@ class BaseLease(Hold):
         return self._loss() or Lost(almost, lock=self.name)
 
     def _check_committable(self, *, is_last_chance: bool = False) -> None:
-        """Raise, once, if nobody can commit the writes of the work. After the last chance, that holds for all."""
+        """Raise `Invalid`, at most once, if nobody can commit the writes of the work.
+
+        Set `is_last_chance` if none of the program's code follows the work, so that any uncommitted write counts.
+        """
         if work := self._work:
             why = "commit before the work returns" if is_last_chance and work.uncommitted() else None
             if (refusal := work.refusal(is_task_ending=is_last_chance, why=why)) and not is_answered():
@@ -166,7 +169,7 @@ class BaseLease(Hold):
                 raise refusal
 
     def _stays_held(self, error: BaseException | None) -> bool:
-        """Call this in place of the release. Return False if that is due now, also to report a loss."""
+        """Leave the locks to the keeper if they are needed. Otherwise return False, and the caller releases them."""
         if self._keeper is None or not self._is_in_use:
             return False
         is_retried = error is not None and (self._is_retried_on_error or self._native.term is not None)
@@ -323,7 +326,7 @@ class BaseLock(Generic[Held]):
     def _refuse_mistakes(self, reentry: Reentry | None = None, *, is_blocking: bool = False) -> Loan | None:
         """Raise if the running code could only hang on this request, or would end it before its commit.
 
-        If it can borrow the locks instead of asking the store, return the loan. That takes a `reentry`.
+        If the caller passes a `reentry` and can borrow the locks instead of asking the store, return the loan.
         """
         if self._names and self._must_outlast_commit():
             refuse_open_transaction(self._names[0])

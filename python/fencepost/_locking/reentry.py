@@ -1,8 +1,11 @@
-"""Keeps code from waiting for a kept lock while the commit waits for that code.
+"""Prevents the deadlocks that kept locks would cause (see `keepers.py`).
 
-Such code borrows the lock, one lease at a time. So does the background task of a request whose lock is still in use,
-since FastAPI commits only after it. A wait that may be part of a deadlock has a limit: locks that are taken in the
-order of their names cannot form a cycle, so that concerns only a request for an earlier name.
+A program may take a lock, write, and take the same lock again before it commits. The second request would wait for the
+commit, and the commit for that request. So it gets a `Loan` of the kept lock instead, one lease at a time. So does a
+background task that asks for the lock of its own HTTP request, since the request may commit only after that task.
+
+Two callers can also each keep a lock and wait for the other's. Locks that are taken in the order of their names cannot
+form such a cycle, so we put a `WaitLimit` on a request for a name that sorts before one that the caller keeps.
 """
 
 from __future__ import annotations
@@ -25,7 +28,7 @@ from fencepost.errors import Busy, Invalid
 
 
 class Reentry:
-    """How the running code stands to the kept locks when it asks for `names`."""
+    """Decides whether a request for `names` borrows a kept lock, waits with a limit, or asks the store as usual."""
 
     def __init__(self, client: _native.Client, names: Sequence[str]) -> None:
         self._client = client
@@ -33,14 +36,14 @@ class Reentry:
         self._keepers = self._watched()
 
     def lender(self, *, can_borrow: bool = True) -> Keeper | None:
-        """Return the keeper from which the caller gets these locks. Raise if it could only wait for itself."""
+        """Return the keeper that lends these locks to the caller. Raise if it could only wait for itself."""
         for keeper in self._overlapping():
             keeper.end_if_due(None)
             if keeper.is_over or not self._is_own(keeper):
                 continue
             if can_borrow and set(self._names) <= set(keeper.names):
                 return keeper
-            if not _gives_way(keeper):
+            if not _release_if_answered(keeper):
                 raise Invalid(
                     f"{keeper} stays held until the open transaction ends, so this call would wait for itself; commit "
                     "first, or pass `in_transaction=True` to the earlier call if it protects no rows",
@@ -72,7 +75,11 @@ class Reentry:
         return any(isinstance(each, asyncio.Task) and each.get_loop() is running_loop() for each in tasks)
 
     def watch_for_lender(self) -> Callable[[], bool] | None:
-        """Return a test for a task that waits in the store. Its sibling may leave the lock to their parent's commit."""
+        """Return a function that tells a waiting task when to stop waiting and borrow the lock, or None.
+
+        Under `gather`, a sibling may get the lock first, and keep it until their parent commits. The parent waits for
+        this task, so the store would never grant the lock.
+        """
         if not any(each.is_recording for each in frameworks) or len(self._chain) == 1:
             return None
 
@@ -117,9 +124,11 @@ class Reentry:
         return is_awaited and (keeper.is_kept or keeper.has_block or bool(keeper.work.uncommitted()))
 
     def _is_grouped_below(self, keeper: Keeper) -> bool:
+        """Return whether the running code is in a task group that was started under the keeper's lock."""
         return keeper.work.is_inherited() and waiting_tasks.is_in_task_group(self._chain[-1])
 
     def _may_wait_for_us(self, keeper: Keeper) -> bool:
+        """Return whether the keeper's commit may come only after the running code, although we cannot be sure."""
         is_orphan = keeper.committer() is None and keeper.request is None
         return is_orphan or (self._is_grouped_below(keeper) and not (keeper.request and keeper.request.is_answered()))
 
@@ -132,12 +141,15 @@ class WaitLimit(NamedTuple):
     deadline: Deadline
 
     def time_left(self, busy: Busy) -> float | None:
-        """Raise, unless the caller has given up its kept locks and may wait on."""
-        if self.later and all(list(map(_gives_way, self.later))):
+        """Raise `Busy`, unless the caller has to give up its kept locks. Then return how much longer it may wait."""
+        released = [_release_if_answered(each) for each in self.later]
+        if released and all(released):
             return self.deadline.left()
         if self.later:
-            why = f"this caller keeps {self.later[0]} until its commit; take a transaction's locks in the order of "
-            why += "their names, or together with `several`"
+            why = (
+                f"this caller keeps {self.later[0]} until its commit; take a transaction's locks in the order of "
+                "their names, or together with `several`"
+            )
         else:
             why = "this process keeps it until a commit that may be waiting for this call; commit first"
         message = f"{busy.lock} is still held after {keepers.PATIENCE:g} s, which may be a deadlock, because {why}"
@@ -149,7 +161,7 @@ class Loan:
 
     @classmethod
     def of(cls, keeper: LockKeeper, wait: Span | None, *, is_reentrant: bool) -> Loan | None:
-        """Return None if the commit was faster, so that the caller has to ask the store."""
+        """Return a loan, or None if the keeper has just ended, so that the caller has to ask the store."""
         with keeper.guard:
             return None if keeper.is_over else cls(keeper, wait, is_reentrant=is_reentrant)
 
@@ -190,8 +202,8 @@ class Loan:
         self.keeper.leave()
 
 
-def _gives_way(keeper: Keeper) -> bool:
-    """End a kept lock early if an error would roll back a request that is answered. That is like a loss."""
+def _release_if_answered(keeper: Keeper) -> bool:
+    """Release a kept lock before its commit if the response has begun, since an error would lose the writes."""
     if not (keeper.is_kept and is_answered(keeper.request)):
         return False
     logger.error("%s ends before its commit to avoid a deadlock, so another holder may overwrite its writes", keeper)

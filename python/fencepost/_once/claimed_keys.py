@@ -58,7 +58,7 @@ class Once:
     def prepare(self, wait: Span | None, *, again: bool, in_transaction: bool, is_blocking: bool = False) -> str | None:
         """Raise if this call could only hang, or would store its result before the commit of its work.
 
-        If the caller has done this work already and is yet to commit it, return the text of that result.
+        If the caller has already done this work in its open transaction, return the encoded result of that call.
         """
         if wait is None:
             refuse_deadlock(self._client, self._lock, EXCLUSIVE, "give the inner call another key, or set `wait`")
@@ -94,11 +94,13 @@ class Once:
             raise
 
         text = None
+        is_overtaken = False
         try:
             text = None if self._refusal else self.results.encode(result)
         finally:  # the work is done, also after an interrupt
-            is_overtaken, problem = (False, None) if self._is_put_off(claim, text) else run(claim.keep(text))
-            self._log(problem)
+            if not self._leave_to_keeper(claim, text):
+                is_overtaken, problem = run(claim.keep(text))
+                self._log(problem)
         if self._refusal or not is_overtaken:
             return self.results.own(text, result)
 
@@ -118,13 +120,13 @@ class Once:
             raise
 
         text = None
+        is_overtaken = False
         try:
             text = None if self._refusal else self.results.encode(result)
         finally:  # the work is done, also after an interrupt
-            is_overtaken, problem = (
-                (False, None) if self._is_put_off(claim, text) else await run_async(claim.keep(text))
-            )
-            self._log(problem)
+            if not self._leave_to_keeper(claim, text):
+                is_overtaken, problem = await run_async(claim.keep(text))
+                self._log(problem)
         if self._refusal or not is_overtaken:
             return self.results.own(text, result)
 
@@ -142,7 +144,7 @@ class Once:
         return await shielded_work.run(self._client, self._key, working, outlives_caller=outlives_caller)
 
     def outcome(self, result: Result, work: Callable[[], object]) -> Result:
-        """Return the result, or raise the refusal. After a response, that would only roll back the request's writes."""
+        """Return the result or raise the refusal, unless the response has begun and an error would lose its writes."""
         if self._refusal and not is_answered():
             raise self._refusal
         self.results.warn(work)
@@ -162,8 +164,8 @@ class Once:
         finally:
             hold._give_up()
 
-    def _is_put_off(self, claim: _native.Work, text: str | None) -> bool:
-        """Leave the result to a keeper if the writes of the work are uncommitted."""
+    def _leave_to_keeper(self, claim: _native.Work, text: str | None) -> bool:
+        """If the writes of the work are uncommitted, let a keeper store the result later, and return True."""
         if self._refusal or not (self._work and (transactions := self._work.uncommitted())):
             return False
         self._work.is_over = True

@@ -11,7 +11,7 @@ from fencepost.errors import Error
 
 
 class KeyKeeper(Keeper):
-    """A result that is stored only after the commit, so that no retry gets that of work that was rolled back."""
+    """Stores a result only after the commit, so that a retry never gets the result of work that was rolled back."""
 
     def __init__(
         self, client: _native.Client, work: Work, claim: _native.Work, payload: object, text: str | None

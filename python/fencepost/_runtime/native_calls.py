@@ -52,7 +52,10 @@ def run_until(call: _native.Call, stop: threading.Event) -> Any:
 
 
 async def run_async(call: _native.Call, until: Callable[[], bool] | None = None) -> Any:
-    """Await a call to the store. If the task is cancelled, so is the call, and also once `until` returns True."""
+    """Await a call to the store. If the task is cancelled, so is the call.
+
+    `until` is polled meanwhile. If it returns True, the call is cancelled and this returns None.
+    """
     forward_log()
     loop = asyncio.get_running_loop()
     replies = _replies[loop]() if loop in _replies else None

@@ -1,4 +1,4 @@
-"""How tasks of asyncio end."""
+"""Waits for tasks of asyncio to end, and controls when a cancellation reaches them."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ def awaited_by(task: asyncio.Task[Any]) -> Iterator[Any]:
 
 def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
     """Yield each task that goes on although its `gather` has raised, with the context in which that was called."""
+    # This relies on private names, so first check that it finds a `gather` of our own.
     probe = asyncio.get_running_loop().create_future()
     gathered = asyncio.gather(probe)
     probe_results = [outer for outer, _ in _gathers(probe)]
@@ -45,7 +46,7 @@ def left_by_gather() -> Iterator[tuple[asyncio.Task[Any], Context]]:
 
 def _gathers(future: asyncio.Future[Any]) -> Iterator[tuple[asyncio.Future[Any], Context]]:
     for callback, context in getattr(future, "_callbacks", None) or ():
-        is_of_gather = getattr(callback, "__qualname__", "").startswith(("gather.", "_gather."))  # Python 3.9
+        is_of_gather = getattr(callback, "__qualname__", "").startswith(("gather.", "_gather."))  # the second in 3.9
         if is_of_gather and (outer := inspect.getclosurevars(callback).nonlocals.get("outer")):
             yield outer, context
 

@@ -1,7 +1,8 @@
-"""Finds the tasks that wait for the running code, as under `wait_for`, `gather`, `to_thread` or a thread of AnyIO.
+"""Finds the tasks that wait for the running code, as under `wait_for`, `gather`, `to_thread` or a thread pool.
 
-A task that waits for us cannot commit meanwhile, and may be the one that our lease is for. asyncio has no public way to
-ask that, so we follow the callbacks of our future to the one that wakes a task.
+With `await wait_for(request.acquire(), 5)`, one task takes the lock, and the task that waits for it does the work and
+commits. So a lock has to know that chain of tasks. asyncio has no public API for it, so we follow the callbacks of our
+future, through any futures in between, to the callback that wakes a task.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ def worker() -> Any:
 
 
 def chain(in_context: Callable[[], object] | None = None) -> list[Any]:
-    """Return the `worker`, the task that waits for it, and so on. Those call `in_context` before they go on."""
+    """Return the running `worker`, the task that waits for it, and so on.
+
+    `in_context` is called in the context of each waiting task before that task resumes.
+    """
     found = [worker()]
     warn_if_job_is_hidden(found[0], _HARM)
     _let_task_begin_to_wait(found[0])

@@ -176,7 +176,7 @@ class Connected(Database):
             return False
         self._later = ["ROLLBACK AND CHAIN"] if self.in_transaction() else []
         ((status, has_guard),) = self.execute(_STATUS_AND_GUARD.format(self.transaction))
-        if has_guard:  # it outlives a commit that it has let pass, and would show the keys to the session's next user
+        if has_guard:  # the cursor survives a commit, and would show the keys to the session's next user
             self.execute(f"CLOSE {_GUARD}")
         return bool(status == "committed")
 

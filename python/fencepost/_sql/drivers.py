@@ -136,10 +136,10 @@ def send(connection: Any, statements: Sequence[str], values: Sequence[object] | 
 
 
 def send_with_begin(connection: Any, statements: Sequence[str]) -> Sequence[Sequence[Any]]:
-    """The same for statements of which the first is BEGIN, where psycopg would spend a round trip on its own."""
+    """Like `send`, for statements that start with BEGIN. It saves the round trip of the BEGIN that psycopg adds."""
     if not is_psycopg(connection):
         return send(connection, statements)
-    # The public `autocommit` could not be turned off again in the transaction. Without this name, we only lose time.
+    # The public `autocommit` cannot be turned off inside a transaction. If this name goes, we only lose a round trip.
     autocommit, connection._autocommit = connection.autocommit, True
     try:
         return send(connection, statements)
@@ -150,7 +150,7 @@ def send_with_begin(connection: Any, statements: Sequence[str]) -> Sequence[Sequ
 async def send_async(
     connection: Any, statements: Sequence[str], values: Sequence[object] | None = None
 ) -> Sequence[Sequence[Any]]:
-    """The same for psycopg's `AsyncConnection`. Another task's ROLLBACK cannot come between the statements."""
+    """Like `send`, for psycopg's `AsyncConnection`. Another task's ROLLBACK cannot come between the statements."""
     prepare = None if values else False
     async with connection.cursor(row_factory=lambda _: _decoded) as cursor:
         if is_in_pipeline(connection):

@@ -36,7 +36,7 @@ Leases = Union[BaseLock[Any], BaseLease, Mapping[Any, Any]]
 """A request whose lock the block takes itself, one lease, or a dictionary from leases to their rows."""
 
 Used = TypeVar("Used", bound=Database)
-Transaction = Callable[[], contextlib.AbstractContextManager[Sequence[Used]]]
+BeginTransaction = Callable[[], contextlib.AbstractContextManager[Sequence[Used]]]
 """Begins a transaction, yields a connection for each of the user's queries, and commits or rolls back."""
 
 _CONFLICT_RETRIES = 4
@@ -61,7 +61,7 @@ class Block:
     """The unfinished blocks around this one that share a lease with it."""
 
     watch: LossWatch | None = None
-    """It exists from the start of the work."""
+    """Frees the rows if a lease is lost. It is None until the work begins."""
 
     def __init__(
         self,
@@ -135,7 +135,7 @@ class Block:
             raise Invalid("`setup` is async, but this block is not; the block has not run; pass a plain function")
 
     @contextlib.contextmanager
-    def running(self, advancing: Transaction[Used], working: Transaction[Used]) -> Iterator[Sequence[Used]]:
+    def running(self, advancing: BeginTransaction[Used], working: BeginTransaction[Used]) -> Iterator[Sequence[Used]]:
         """Shut older holders out, and yield the connections of the work's transaction. Call `check` at the end."""
         with contextlib.ExitStack() as transaction:
             databases = self._start(advancing, working, transaction)
@@ -148,9 +148,9 @@ class Block:
                     database.discard()
 
     def _start(
-        self, advancing: Transaction[Used], working: Transaction[Used], ends: contextlib.ExitStack
+        self, advancing: BeginTransaction[Used], working: BeginTransaction[Used], ends: contextlib.ExitStack
     ) -> Sequence[Used]:
-        """Make attempts until the work can begin, and leave the end of its transaction to `ends`."""
+        """Advance the fences and begin the work's transaction, with retries. `ends` then ends that transaction."""
         conflicts = 0
         self.wait.begin()
         while True:
@@ -170,7 +170,7 @@ class Block:
             except Exception as error:
                 if busy := next(filter(None, (steps.as_busy(error) for steps in self._steps.values())), None):
                     self.check_leases()
-                    self.wait.go_on(busy)
+                    self.wait.note_timeout(busy)
                     continue
                 # The last writes of an older holder must not make the present one fail.
                 is_conflict = has_code(error, *error_codes.CHANGED_SINCE_SNAPSHOT, *error_codes.DEADLOCK)

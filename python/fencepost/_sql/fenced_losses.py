@@ -24,8 +24,8 @@ from fencepost._sql.drivers import descriptor_of
 from fencepost._sql.strict_tables import Database
 
 _LOOK_EVERY = 0.1
-# The seconds that a block gets to end by itself, and so to keep its connection. The next holder waits at least twice
-# as long for a row.
+# A block that ends within this many seconds of the loss keeps its connection. It is half of the shortest wait for a
+# row, so that the next holder does not give up first.
 _GRACE = 0.5
 
 
@@ -76,7 +76,7 @@ class LossWatch:
 
 
 class _Watcher:
-    """The thread of one process. It runs only while blocks are open."""
+    """The thread that polls all watches of this process. It runs only while blocks are open."""
 
     def __init__(self) -> None:
         self.guard = threading.RLock()  # the garbage collector can end a block while this thread has it

@@ -30,7 +30,7 @@ _entered: ContextVar[tuple[_Place, ...]] = ContextVar("fencepost.fenced", defaul
 
 @contextlib.contextmanager
 def taking_turn(block: Block) -> Iterator[None]:
-    """Wait until no other block of this process uses one of the leases. Raise `Lost` or `Busy` instead."""
+    """Wait until no other block of this process uses these leases. Raise `Lost` at a loss, or `Busy` at the timeout."""
     with contextlib.closing(_Place(block)) as place:
         while not place.enter():
             if place.turn.is_behind_own_loop():

@@ -14,7 +14,7 @@ from fencepost._runtime.options import Deadline, Span
 from fencepost.errors import Busy, Invalid
 
 SHORTEST_WAIT = 1.0
-"""The seconds for which a block waits whatever its timeout is, since the last holder may just be committing."""
+"""A block waits at least this many seconds whatever its timeout is, since the last holder may be committing."""
 _SHORTEST_ATTEMPT = 0.05
 
 
@@ -27,7 +27,7 @@ class RowWait:
     _has_warned = False
 
     def __init__(self, given: object, wait: Span | None) -> None:
-        """`given` is the call's request, whose timeout applies, or else its leases."""
+        """`given` is the user's argument. A request brings its own timeout, and `wait` is for leases."""
         if isinstance(given, BaseLock):
             if wait is not None:
                 raise Invalid("`wait` is for a lease that you already hold; pass it to `locks.lock(…)` instead")
@@ -52,7 +52,7 @@ class RowWait:
         """Return whether the block has to give up."""
         return self.waited() >= SHORTEST_WAIT and self._deadline.has_passed()
 
-    def go_on(self, busy: Busy) -> None:
+    def note_timeout(self, busy: Busy) -> None:
         """After an attempt that has timed out, raise `busy` if the wait is over, and otherwise warn once."""
         self.has_timed_out = True
         if self.is_over():

@@ -20,7 +20,7 @@ from fencepost._sql.fenced_waits import SHORTEST_WAIT
 from fencepost._sql.row_keys import Keys
 from fencepost.errors import Busy, Invalid, Stale
 
-# A statement cannot have this setting to itself, and a second is the least that MySQL takes.
+# MySQL has this timeout only for the whole session, and its minimum is one second.
 _SHORTEN_WAIT = "SET @fencepost_usual_wait = @@innodb_lock_wait_timeout, innodb_lock_wait_timeout = 1"
 _RESTORE_WAIT = "SET innodb_lock_wait_timeout = @fencepost_usual_wait"
 
@@ -30,7 +30,7 @@ class MysqlSteps(Steps):
 
     _is_transaction_checked = False
     _busy_lock: str | None = None
-    """The lock whose rows this attempt has not got in time."""
+    """The lock at whose rows this attempt has timed out."""
 
     def advance(self) -> None:
         """See `Steps`."""
@@ -87,7 +87,7 @@ class MysqlSteps(Steps):
         self.database.execute(_RESTORE_WAIT)
 
     def _may_wait_again(self, began: float) -> bool:
-        """Return whether a lock wait timeout is ours, and neither a trigger's NOWAIT nor the session's own limit."""
+        """Return whether our short timeout has ended the wait, and not a trigger's NOWAIT or the session's limit."""
         ((usual,),) = self.database.execute("SELECT @fencepost_usual_wait")
         return time.monotonic() - began >= SHORTEST_WAIT / 2 and self._block.wait.waited() < int(usual)
 

@@ -160,7 +160,7 @@ class PostgresSteps(Steps):
 
 
 def _json(call: object) -> str:
-    """A database with the encoding SQL_ASCII cannot convert an escaped character."""
+    """Encode without Unicode escapes, which a database with the encoding SQL_ASCII cannot convert."""
     return json.dumps(call, ensure_ascii=False)
 
 

@@ -46,7 +46,7 @@ it("node: without the platform's package, the client takes the same release from
   const cwd = newProject(test);
   const client = readdirSync("packed").find((file) => /^fencepost-\d/.test(file));
   await run("npm", ["install", "--prefix", ".", "--offline", resolve(`packed/${client}`)], { cwd });
-  const program = `const locks = await (await import("fencepost")).Fencepost.open("memory:");
+  const program = `const locks = await (await import("fencepost")).Fencepost.open("memory:path");
     await locks.withLock("a", {}, () => console.log("held"));`;
   const runWith = (...folders: string[]) => {
     const PATH = [`${cwd}/node_modules/.bin`, `${cwd}/old`, ...folders].join(":");

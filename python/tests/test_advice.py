@@ -26,21 +26,21 @@ def test_the_advised_job_does_its_work(tmp_path: Path, need: str) -> None:
     assert len(calls) == 1
 
 
-def test_the_advised_payment_charges_each_customer_once() -> None:
-    charges: list[str] = []
+def test_the_advised_invitation_is_sent_once_for_each_customer() -> None:
+    mails: list[str] = []
 
-    def charge(body: str, idempotency_key: str) -> int:
-        charges.append(idempotency_key)
+    def send_invitation(body: str, idempotency_key: str) -> int:
+        mails.append(idempotency_key)
         if body == "slow":
-            assert pay(3, "order-1", "slow") == (409, None)
-        return len(charges)
+            assert invite(3, "invite-1", "slow") == (409, None)
+        return len(mails)
 
     code = advised("request").replace("wait=10", "wait=0")
-    pay = run(code, fencepost=fencepost, url="memory:advice", charge=charge)["pay"]
-    assert pay(1, "order-1", "pro") == pay(1, "order-1", "pro") == (200, 1)
-    assert pay(2, "order-1", "pro") == (200, 2)
-    assert pay(3, "order-1", "slow") == (200, 3)
-    assert pay(1, "order-1", "basic") == (422, None)
-    assert {pay(1, key, "pro") for key in (None, "", "a\tb", "x" * 600)} == {(400, None)}
-    assert pay("1/2", "3", "pro") != pay("1", "2/3", "pro")
-    assert len(set(charges)) == 5
+    invite = run(code, fencepost=fencepost, url="memory:advice", send_invitation=send_invitation)["invite"]
+    assert invite(1, "invite-1", "to ann") == invite(1, "invite-1", "to ann") == (200, 1)
+    assert invite(2, "invite-1", "to ann") == (200, 2)
+    assert invite(3, "invite-1", "slow") == (200, 3)
+    assert invite(1, "invite-1", "to bob") == (422, None)
+    assert {invite(1, key, "to ann") for key in (None, "", "a\tb", "x" * 600)} == {(400, None)}
+    assert invite("1/2", "3", "to ann") != invite("1", "2/3", "to ann")
+    assert len(set(mails)) == 5

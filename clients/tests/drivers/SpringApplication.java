@@ -12,8 +12,8 @@ abstract class SpringApplication {
 
     static AnnotationConfigApplicationContext start(Class<?>... furtherBeans) {
         AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
-        context.register(Database.class, InsideTransfers.class, Provider.class, Orders.class);
-        context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Payments.class);
+        context.register(Database.class, InsideTransfers.class, Mailer.class, Orders.class);
+        context.register(LockConfiguration.class, TransfersBean.class, TransactionLocksBean.class, Invitations.class);
         List.of(furtherBeans).forEach(context::register);
         context.refresh();
         Callbacks.unchecked(() -> new OnceKeys().createOnceTable(context.getBean(DataSource.class))); // a migration

@@ -102,48 +102,48 @@ final class SpringChecks extends SpringApplication {
     }
 
     @Test
-    void crashAfterPayment() throws Exception {
-        Database.crashesAfterPayment = true;
-        pay("ann", "1", "book");
+    void crashAfterInvitation() throws Exception {
+        Mailer.afterMail = () -> Runtime.getRuntime().halt(9);
+        invite("ann", "1", "cy");
     }
 
     @Test
-    void payments() throws Exception {
-        Provider.duringCharge = () -> fail("the charge before the crash is repeated");
-        assertEquals("200 book for ann", pay("ann", "1", "book"));
-        assertEquals("200 book for ann", pay("ann", "1", "book"));
-        Provider.duringCharge = () -> {};
-        assertEquals("200 book for bob", pay("bob", "1", "book"));
-        assertEquals("200 pen for ann", pay("ann", "2/3", "pen"));
-        assertEquals("200 pen for ann/2", pay("ann/2", "3", "pen"));
-        assertEquals("422", pay("ann", "1", "car").substring(0, 3));
-        assertEquals("400", pay("ann", "", "book").substring(0, 3));
-        assertEquals("400", pay("ann", "a\tb", "book").substring(0, 3));
-        context.getBean(Fencepost.class).lock("once/payment/ann/4", Options.tryOnce()); // as a slow first request does
-        assertEquals("409", pay("ann", "4", "book").substring(0, 3));
-        assertEquals(List.of(4, 4), numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"));
+    void invitations() throws Exception {
+        assertEquals("200 cy for ann", invite("ann", "1", "cy"));
+        Mailer.duringMail = () -> fail("the mail is sent again");
+        assertEquals("200 cy for ann", invite("ann", "1", "cy"));
+        Mailer.duringMail = () -> {};
+        assertEquals("200 cy for bob", invite("bob", "1", "cy"));
+        assertEquals("200 dee for ann", invite("ann", "2/3", "dee"));
+        assertEquals("200 dee for ann/2", invite("ann/2", "3", "dee"));
+        assertEquals("422", invite("ann", "1", "eve").substring(0, 3));
+        assertEquals("400", invite("ann", "", "cy").substring(0, 3));
+        assertEquals("400", invite("ann", "a\tb", "cy").substring(0, 3));
+        context.getBean(Fencepost.class).lock("once/invitation/ann/4", Options.tryOnce()); // as a slow first request does
+        assertEquals("409", invite("ann", "4", "cy").substring(0, 3));
+        assertEquals(List.of(4), numbers("SELECT count(*) FROM mails"));
     }
 
     @Test
-    void paymentsUnderFaults() throws Exception {
+    void invitationsUnderFaults() throws Exception {
         Fencepost locks = context.getBean(Fencepost.class);
         locks.lock("busy", Options.tryOnce());
-        Provider.duringCharge = locks.reentrant("busy", Options.tryOnce())::lock;
-        Throwable uncaught = assertThrows(NestedServletException.class, () -> pay("ann", "1", "book")).getCause();
+        Mailer.duringMail = locks.reentrant("busy", Options.tryOnce())::lock;
+        Throwable uncaught = assertThrows(NestedServletException.class, () -> invite("ann", "1", "cy")).getCause();
         assertEquals(BusyException.class, uncaught.getClass());
 
         List<Future<?>> retries = new ArrayList<>();
-        Provider.duringCharge = () -> {
-            retries.add(Threads.onAnotherThread(() -> assertEquals("200 book for ann", pay("ann", "1", "book"))));
-            Processes.awaitWaiter("once/payment/ann/1");
+        Mailer.duringMail = () -> {
+            retries.add(Threads.onAnotherThread(() -> assertEquals("200 cy for ann", invite("ann", "1", "cy"))));
+            Processes.awaitWaiter("once/invitation/ann/1");
         };
-        assertEquals("200 book for ann", pay("ann", "1", "book"));
+        assertEquals("200 cy for ann", invite("ann", "1", "cy"));
         retries.get(0).get();
         assertEquals(1, retries.size());
 
         new ProcessBuilder("redis-cli", "-u", System.getenv("REDIS_URL"), "shutdown").start().waitFor();
-        assertEquals("503 ", pay("ann", "2", "pen"));
-        assertEquals(List.of(1, 1), numbers("SELECT count(*) FROM charges UNION ALL SELECT count(*) FROM payments"));
+        assertEquals("503 ", invite("ann", "2", "dee"));
+        assertEquals(List.of(1), numbers("SELECT count(*) FROM mails"));
     }
 
     /** The job runs each second, and a cleanup takes longer. */
@@ -178,10 +178,10 @@ final class SpringChecks extends SpringApplication {
         Threads.eventually(() -> !numbers("SELECT running FROM cleaned").isEmpty());
     }
 
-    private String pay(String user, String key, String order) throws Exception {
-        MockHttpServletResponse response = MockMvcBuilders.standaloneSetup(context.getBean(Payments.class)).build()
-                .perform(MockMvcRequestBuilders.post("/payments")
-                        .principal(() -> user).header("Idempotency-Key", key).content(order))
+    private String invite(String user, String key, String guest) throws Exception {
+        MockHttpServletResponse response = MockMvcBuilders.standaloneSetup(context.getBean(Invitations.class)).build()
+                .perform(MockMvcRequestBuilders.post("/invitations")
+                        .principal(() -> user).header("Idempotency-Key", key).content(guest))
                 .andReturn().getResponse();
         return response.getStatus() + " " + response.getContentAsString();
     }
@@ -197,8 +197,6 @@ final class SpringChecks extends SpringApplication {
 
 /** What Spring Boot would configure. */
 class Database {
-    static volatile boolean crashesAfterPayment;
-
     @Bean
     static DefaultAdvisorAutoProxyCreator proxies() {
         DefaultAdvisorAutoProxyCreator proxies = new DefaultAdvisorAutoProxyCreator();
@@ -239,16 +237,7 @@ class Database {
 
     @Bean
     JdbcTemplate db(DataSource pool) {
-        return new JdbcTemplate(pool) {
-            @Override
-            public int update(String statement, Object... values) {
-                int rows = super.update(statement, values);
-                if (crashesAfterPayment && statement.contains("INTO payments")) {
-                    Runtime.getRuntime().halt(9);
-                }
-                return rows;
-            }
-        };
+        return new JdbcTemplate(pool);
     }
 }
 
@@ -319,16 +308,18 @@ class InsideTransfers implements Transfers {
     }
 }
 
-/** Like a real one, it charges once for each key. */
-class Provider {
-    static volatile Runnable duringCharge = () -> {};
+/** Like a real one, it sends one mail for each key. */
+class Mailer {
+    static volatile Runnable duringMail = () -> {};
+    static volatile Runnable afterMail = () -> {};
 
     @Autowired JdbcTemplate db;
 
-    String charge(String account, String order, String key) {
-        duringCharge.run();
-        db.update("INSERT INTO charges VALUES (?, ?) ON CONFLICT DO NOTHING", key, order + " for " + account);
-        return db.queryForObject("SELECT receipt FROM charges WHERE key = ?", String.class, key);
+    String send(String account, String guest, String key) {
+        duringMail.run();
+        db.update("INSERT INTO mails VALUES (?, ?) ON CONFLICT DO NOTHING", key, guest + " for " + account);
+        afterMail.run();
+        return db.queryForObject("SELECT receipt FROM mails WHERE key = ?", String.class, key);
     }
 }
 

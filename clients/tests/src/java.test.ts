@@ -180,15 +180,15 @@ describe("Java", { concurrency: 4, timeout: 600_000 }, () => {
     });
   }
 
-  it("java: the manual's payment charges once for each customer and key, also after a crash (SpringChecks.crashAfterPayment, SpringChecks.payments)", async (test) => {
+  it("java: the manual's invitation is sent once for each customer and key, also after a crash (SpringChecks.crashAfterInvitation, SpringChecks.invitations)", async (test) => {
     const { spring } = await setUpSpring(test);
-    await assert.rejects(spring("SpringChecks.crashAfterPayment"), { code: 9 });
-    await spring("SpringChecks.payments");
+    await assert.rejects(spring("SpringChecks.crashAfterInvitation"), { code: 9 });
+    await spring("SpringChecks.invitations");
   });
 
-  it("java: the manual's payment tells a retry, an outage and a busy lock in its work apart (SpringChecks.paymentsUnderFaults)", async (test) => {
+  it("java: the manual's invitation tells a retry, an outage and a busy lock in its work apart (SpringChecks.invitationsUnderFaults)", async (test) => {
     const { store, spring } = await setUpSpring(test);
-    await spring("SpringChecks.paymentsUnderFaults", { REDIS_URL: store.replace(/\?.*/, "") });
+    await spring("SpringChecks.invitationsUnderFaults", { REDIS_URL: store.replace(/\?.*/, "") });
   });
 
   it("java: the manual's job rolls back at SIGTERM, and the next instance repeats the tick (SpringChecks.stoppedRun, SpringChecks.repeatedRun)", async (test) => {
@@ -371,8 +371,7 @@ async function setUpSpring(test: TestContext, program = "java") {
       AS 'BEGIN PERFORM pg_advisory_xact_lock_shared(1); RETURN NULL; END';
     CREATE CONSTRAINT TRIGGER slow_commit AFTER UPDATE ON accounts INITIALLY DEFERRED
       FOR EACH ROW EXECUTE FUNCTION stall();
-    CREATE TABLE charges (key text PRIMARY KEY, receipt text);
-    CREATE TABLE payments (account text, receipt text);
+    CREATE TABLE mails (key text PRIMARY KEY, receipt text);
     CREATE TABLE cleaned (running int)`);
   const spring = (check: string, variables = {}) => java(check, { DATABASE_URL: url, ...variables }, ["spring/*"]);
   return { servers, store, url, query, java, spring };

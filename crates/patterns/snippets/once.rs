@@ -2,21 +2,21 @@ use fencepost::{Efficiency, Error, Locks, once::Ran};
 use std::time::Duration;
 
 /// Returns the HTTP status and the receipt. Take `account` from the login, and `key` from `Idempotency-Key`.
-async fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
+async fn invite(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
     if key.is_empty() || key.len() > 200 || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok((400, String::new()));
     }
-    let key = format!("payments/{account}/{key}"); // two customers can choose the same key
+    let key = format!("invitations/{account}/{key}"); // two customers can choose the same key
 
-    // The charge goes on if a web server drops this call. At a shutdown, `locks.close()` waits for it.
+    // The mail goes out even if a web server drops this call. At a shutdown, `locks.close()` waits for it.
     let once = locks.once(&key).fingerprint(body).wait(Duration::from_secs(10));
-    match once.spawn(charge(key, body.into())).await? {
-        Ran::Refused(why) => Ok((why.status(), String::new())), // 409 during a long charge, 422 for another body
+    match once.spawn(send_invitation(key, body.into())).await? {
+        Ran::Refused(why) => Ok((why.status(), String::new())), // 409 during a slow mail, 422 for another body
         ran => Ok((200, ran.into_result()?)),
     }
 }
 
-/// A crash can repeat this, so pass the key on to the provider, as its `Idempotency-Key`.
-async fn charge(key: String, body: String) -> Result<String, Error> {
+/// A crash can repeat this, so pass the key on to the mail service, as its `Idempotency-Key`.
+async fn send_invitation(key: String, body: String) -> Result<String, Error> {
     Ok(format!("receipt {key} for {body}"))
 }

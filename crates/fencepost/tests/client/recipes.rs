@@ -10,7 +10,7 @@ const BALANCES: &str = "SELECT string_agg(balance::text, ' ' ORDER BY id) FROM a
 #[test]
 fn the_page_prints_each_recipe() {
     for recipe in [
-        include_str!("recipes/blocking_payment.rs"),
+        include_str!("recipes/blocking_invitation.rs"),
         include_str!("recipes/fenced_transfer.rs"),
         include_str!("recipes/locked_transfer.rs"),
     ] {
@@ -85,20 +85,20 @@ mod fenced_transfer {
     }
 }
 
-mod blocking_payment {
-    include!("recipes/blocking_payment.rs");
+mod blocking_invitation {
+    include!("recipes/blocking_invitation.rs");
 
     #[test]
     fn each_customer_gets_their_own_receipt_and_a_reused_key_is_refused() {
-        let locks = Locks::open("memory:recipe-payment").unwrap().for_efficiency();
-        let first = pay(&locks, 1, "order-1", "pro").unwrap();
-        let second = pay(&locks, 2, "order-1", "pro").unwrap();
+        let locks = Locks::open("memory:recipe-invitation").unwrap().for_efficiency();
+        let first = invite(&locks, 1, "invite-1", "to ann").unwrap();
+        let second = invite(&locks, 2, "invite-1", "to ann").unwrap();
         assert_eq!((first.0, second.0), (200, 200));
         assert_ne!(first.1, second.1);
 
-        assert_eq!(pay(&locks, 1, "order-1", "pro").unwrap(), first);
-        assert_eq!(pay(&locks, 1, "order-1", "basic").unwrap().0, 422);
-        assert_eq!(pay(&locks, 1, "", "pro").unwrap().0, 400);
-        assert_eq!(pay(&locks, 1, "a\tb", "pro").unwrap().0, 400);
+        assert_eq!(invite(&locks, 1, "invite-1", "to ann").unwrap(), first);
+        assert_eq!(invite(&locks, 1, "invite-1", "to bob").unwrap().0, 422);
+        assert_eq!(invite(&locks, 1, "", "to ann").unwrap().0, 400);
+        assert_eq!(invite(&locks, 1, "a\tb", "to ann").unwrap().0, 400);
     }
 }

@@ -6,13 +6,13 @@ pub(super) const ONCE_IN_PYTHON: ByHand = ByHand {
     language: "python",
     text: r#"import re, urllib.parse
 locks = fencepost.open(url)
-def pay(account, key, body):  # returns the HTTP status and the receipt
+def invite(account, key, body):  # returns the HTTP status and the receipt
     if not re.fullmatch("[!-~]{1,100}", key or ""):
         return 400, None
     account = urllib.parse.quote(str(account), safe="")
-    key = f"payments/{account}/{key}"  # two customers can choose the same key
+    key = f"invitations/{account}/{key}"  # two customers can choose the same key
     try:  # asyncio needs `locks.aio.once`, and `locks.aio.close()` at shutdown
-        return 200, locks.once(key, lambda: charge(body, idempotency_key=key), payload=body, wait=10)
+        return 200, locks.once(key, lambda: send_invitation(body, idempotency_key=key), payload=body, wait=10)
     except fencepost.Error as error:
         if error.http_status is None:
             raise
@@ -22,10 +22,10 @@ def pay(account, key, body):  # returns the HTTP status and the receipt
 pub(super) const ONCE_OVER_HTTP: ByHand = ByHand {
     language: "http",
     text: r#"# Refuse an empty KEY, and percent-encode it. 200 has the earlier result, 409 means in progress, and 422 another BODY.
-POST /v1/once/payments/ACCOUNT/KEY/begin {"ttl": "1m", "payload": "BODY"}
+POST /v1/once/invitations/ACCOUNT/KEY/begin {"ttl": "1m", "payload": "BODY"}
 # After 201, do the work, renew within `remaining_ms`, and store the result.
-POST /v1/once/payments/ACCOUNT/KEY/renew {"owner": "OWNER"}
-POST /v1/once/payments/ACCOUNT/KEY/keep {"owner": "OWNER", "result": "paid"}"#,
+POST /v1/once/invitations/ACCOUNT/KEY/renew {"owner": "OWNER"}
+POST /v1/once/invitations/ACCOUNT/KEY/keep {"owner": "OWNER", "result": "sent"}"#,
 };
 
 pub(super) const LOCK_IN_PYTHON: ByHand = ByHand {

@@ -114,18 +114,18 @@ mod once {
     #[tokio::test]
     async fn each_customer_gets_their_own_receipt_and_a_reused_key_is_refused() {
         let locks = Locks::open("memory:guide-once").await.unwrap().for_efficiency();
-        let first = pay(&locks, 1, "order-1", "pro").await.unwrap();
-        let second = pay(&locks, 2, "order-1", "pro").await.unwrap();
+        let first = invite(&locks, 1, "invite-1", "to ann").await.unwrap();
+        let second = invite(&locks, 2, "invite-1", "to ann").await.unwrap();
         assert_eq!((first.0, second.0), (200, 200));
         assert_ne!(first.1, second.1);
 
-        assert_eq!(pay(&locks, 1, "order-1", "pro").await.unwrap(), first);
-        assert_eq!(pay(&locks, 1, "order-1", "basic").await.unwrap().0, 422);
-        assert_eq!(pay(&locks, 1, "", "pro").await.unwrap().0, 400);
-        assert_eq!(pay(&locks, 1, "a\tb", "pro").await.unwrap().0, 400);
+        assert_eq!(invite(&locks, 1, "invite-1", "to ann").await.unwrap(), first);
+        assert_eq!(invite(&locks, 1, "invite-1", "to bob").await.unwrap().0, 422);
+        assert_eq!(invite(&locks, 1, "", "to ann").await.unwrap().0, 400);
+        assert_eq!(invite(&locks, 1, "a\tb", "to ann").await.unwrap().0, 400);
 
-        let _charging = locks.once("payments/1/order-2").begin::<String>().await.unwrap();
-        assert_eq!(pay(&locks, 1, "order-2", "pro").await.unwrap().0, 409);
+        let _sending = locks.once("invitations/1/invite-2").begin::<String>().await.unwrap();
+        assert_eq!(invite(&locks, 1, "invite-2", "to ann").await.unwrap().0, 409);
     }
 }
 

@@ -2,18 +2,18 @@ use fencepost::{Efficiency, Error, blocking::Locks, once::Begun};
 use std::time::Duration;
 
 /// Returns the HTTP status and the receipt.
-fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
+fn invite(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result<(u16, String), Error> {
     if key.is_empty() || key.len() > 200 || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Ok((400, String::new()));
     }
-    let key = format!("payments/{account}/{key}"); // two customers can choose the same key
+    let key = format!("invitations/{account}/{key}"); // two customers can choose the same key
 
     let once = locks.once(&key).fingerprint(body).wait(Duration::from_secs(10));
     match locks.wait(once.begin::<String>())? {
         Begun::Ours(guard) => {
-            let receipt = charge(&key, body);
+            let receipt = send_invitation(&key, body);
             if let Err(why) = locks.wait(guard.keep(&receipt)) {
-                eprintln!("charged, but the receipt is not stored: {why}");
+                eprintln!("sent, but the receipt is not stored: {why}");
             }
             Ok((200, receipt))
         }
@@ -22,7 +22,7 @@ fn pay(locks: &Locks<Efficiency>, account: u64, key: &str, body: &str) -> Result
     }
 }
 
-/// Your blocking work. A crash can repeat it, so pass the key on to the payment provider.
-fn charge(key: &str, body: &str) -> String {
+/// Your blocking work. A crash can repeat it, so pass the key on to the mail service.
+fn send_invitation(key: &str, body: &str) -> String {
     format!("receipt {key} for {body}")
 }

@@ -108,7 +108,7 @@ export async function runOnSchedule(
   }
 }
 
-/** Describes what the work has thrown, for the job's history. The service takes no half of a surrogate pair. */
+/** Describes what the work has thrown, for the job's history. The service refuses half a surrogate pair. */
 function errorFields(error: unknown, keepsText: boolean, maxChars: number): object {
   const cut = (text: string) => text.slice(0, maxChars).toWellFormed();
   // A subclass inherits the name "Error" unless it sets its own.

@@ -17,7 +17,8 @@ export async function changeSchema(
       () => {},
     );
   } catch (error) {
-    // `migrate` and `fenceTable` take a URL, so whoever passes one to another call has no transaction in mind.
+    // The adapters refuse an open transaction as invalid, so we join it below. A URL is a mistake for which their error
+    // has the better advice.
     if (!hasCode(error, "invalid") || typeof db === "string") throw error;
     const { send, client } = await lockTargetOf(db, call);
     await change(send, client);

@@ -20,7 +20,7 @@ export function findProgram(): string {
   }
 }
 
-/** The package's own command fails this test, since it runs only the program that we have just missed. */
+/** Whether this is the program of our version. npm's launcher is not, since it needs the package that is missing. */
 function isOurRelease(program: string): boolean {
   if (!existsSync(/* turbopackIgnore: true */ program)) return false;
   const { stdout } = spawnSync(/* turbopackIgnore: true */ program, ["--version"], {

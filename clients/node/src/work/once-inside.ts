@@ -1,7 +1,8 @@
 // Keeps `once` from storing a result that would outlast the rollback of `fenced` or `transactionOnce` around it.
 //
-// A call that their work awaits is refused before its own work. Any other call runs, because that work may only have started
-// it, or the queue that makes it. But it may send no statement in that transaction, so no rollback can undo what it stores.
+// If the enclosing work awaits the call, we refuse it before its own work. Any other call runs, because it may be
+// unrelated: the enclosing work may merely have started the timer or the queue that makes it. Such a call must not send
+// statements in the enclosing transaction, so no rollback can undo work whose result is stored.
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { failure } from "../errors.js";

@@ -5,10 +5,10 @@ import { warn } from "../../errors.js";
 import type { Library } from "./adapter.js";
 import type { Loan } from "./loan.js";
 
-/** The two calls lend a transaction in different ways. */
+/** Each call needs its own test of a library, because the two lend a transaction in different ways. */
 const TESTED = { fenced: new Set<Library>(), transactionOnce: new Set<Library>() };
 
-/** Warns if a statement through `tx` goes around `loan`, which must be open. It returns no promise once that is known. */
+/** Warns if a statement through `tx` goes around `loan`, which must be open. It sends one only at the first call. */
 export function testGuard(
   call: keyof typeof TESTED,
   library: Library | undefined,

@@ -77,7 +77,7 @@ function lend(tx: Kysely, admit: Admit): Kysely {
   });
 }
 
-/** A cursor can be closed only while its session lasts, and a stream that we have ended must not look complete. */
+/** Ends the stream at a loss, while its session can still close the cursor, and then makes the work's loop fail. */
 async function* lendStream(stream: AsyncGenerator, admit: Admit): AsyncGenerator {
   let isRevoked = false;
   const onRevoke = () => {
@@ -86,7 +86,7 @@ async function* lendStream(stream: AsyncGenerator, admit: Admit): AsyncGenerator
   };
   noteCursor(admit, { onRevoke });
   yield* stream;
-  if (isRevoked) admit("");
+  if (isRevoked) admit(""); // throws the loss, or the stream would look complete
 }
 
 /**

@@ -18,7 +18,7 @@ export interface PgClient extends PgConnection, EventEmitter {
   end(): Promise<void>;
 }
 
-/** Its pool then discards the connection. */
+/** Closes the connection, so that its pool discards it. Without a listener, a later error would end the process. */
 export function closeClient(client: PgClient): void {
   void client.on("error", () => {}).end();
 }

@@ -200,7 +200,7 @@ export class FencedCall {
     });
   }
 
-  /** The transaction commits if this returns, so from then on a loss no longer touches it. */
+  /** Runs the work and the check, and rolls back early at a loss. Once this returns, no loss stops the commit. */
   async #workAndCheck(holding: Holding, lent: Lent, advanced: string, transactionId: string): Promise<void> {
     const { held, confirm, lossSignal, mark } = holding;
     const { tx, send, client, loan } = lent;
@@ -230,7 +230,7 @@ export class FencedCall {
     }
   }
 
-  /** The advance fails alike for a turn and for a row, whereas this statement touches no row. */
+  /** Whether another call under the lease has the turn. The advance has the same error for that as for a locked row. */
   async #isTurnTaken(held: Several): Promise<boolean> {
     const call = JSON.stringify({ rows: this.#rowsWithFences(held), wait_ms: 1, on_commit: "allow" });
     try {

@@ -102,6 +102,7 @@ record Acquisition<L extends Lease>(
         activities.waits.add(cancelWait);
         try {
             activities.checkOpen();
+            // A restart of the service uses up a part of the wait, so only now does the request get that field.
             long startMs = endpoint.transport.awaitStart(service, timeoutMs);
             fields.addProperty("wait", Math.max(waitMs - startMs, Math.min(waitMs, MIN_WAIT_MS)) + "ms");
             Reply reply = endpoint.send(request);

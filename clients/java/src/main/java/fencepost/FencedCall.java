@@ -99,6 +99,7 @@ final class FencedCall {
         }
     }
 
+    /** Runs the work and commits it. {@link Frameworks#runsTransaction} finds this method on the stack by its name. */
     private <T, E extends Exception> T commit(Turn turn, FencedWork<T, E> work)
             throws E, SQLException, InterruptedException {
         PendingInterrupt interrupt = new PendingInterrupt();
@@ -119,9 +120,9 @@ final class FencedCall {
             transaction.commit(() -> {
                 guarded.check();
                 checkRows(connection);
-                // On a virtual thread, an interrupt closes JDBC's socket, which would hide the outcome of the commit.
+                // A closed socket would hide the outcome of the commit. An interrupt closes that of a virtual thread.
                 held.interrupt().postpone();
-                abort.disarm(); // so would the abort
+                abort.disarm();
                 checkLease();
                 turn.close();
             });

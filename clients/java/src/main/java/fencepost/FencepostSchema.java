@@ -140,7 +140,7 @@ public final class FencepostSchema {
             statement.setEscapeProcessing(false); // the script has braces
             statement.execute(script);
             for (SQLWarning notice = statement.getWarnings(); notice != null; notice = notice.getNextWarning()) {
-                if (String.valueOf(notice.getSQLState()).startsWith("01")) { // the others are no warnings
+                if (String.valueOf(notice.getSQLState()).startsWith("01")) { // the class of warnings
                     Log.warn(describe(notice));
                 }
             }
@@ -156,7 +156,7 @@ public final class FencepostSchema {
         return Jdbc.messageOf(report) + Jdbc.fieldOf(report, "getHint").map(hint -> "; " + hint).orElse("");
     }
 
-    /** Returns the standard output if that is a script. Otherwise it is part of the log. */
+    /** Runs the program, and logs its warnings. Returns the script that it has printed for a connection, or "". */
     private String run(List<String> arguments) {
         ProcessBuilder builder = new ProcessBuilder(program).redirectErrorStream(connection == null);
         for (String argument : arguments) {

@@ -64,7 +64,7 @@ final class KeptLocks {
             return isKept;
         }
 
-        /** The next holder may have read the old rows. */
+        /** Stops the commit after a loss, since the next holder may have read the old rows. */
         @Override
         public void beforeCommit() {
             LeaseLostException loss = isKept && !options.checksManually() ? locks.poll() : null;
@@ -99,8 +99,8 @@ final class KeptLocks {
     }
 
     /**
-     * Call it when {@code owner} has taken these locks, and ask the result in place of each release. If that answers
-     * true, the locks stay held until a transaction ends, which then calls {@code end}.
+     * Call it when {@code owner} has taken these locks, and call the returned function before each release. If that
+     * returns true, skip the release: the locks stay held until a transaction ends, which then calls {@code end}.
      */
     BooleanSupplier watch(Object owner, HeldLocks locks, Options options, Supplier<LeaseLostException> end) {
         Supplier<Hold> inOpenTransaction = () -> {

@@ -25,7 +25,7 @@ public class Lease implements AutoCloseable {
     final CompletableFuture<Void> endOfThreadHold = new CompletableFuture<>();
     /** Whether a job's task is inside a {@link FencepostLock} on this lease, and so relies on it. */
     volatile boolean isEnteredByTask;
-    /** What {@link KeptLocks#watch} has returned, or null. */
+    /** Whether an open transaction takes the release over, as {@link KeptLocks#watch} describes. It can be null. */
     volatile BooleanSupplier staysForCommit;
     /** Whether {@link #check} or the callback has told the holder of a loss. */
     volatile boolean hasReportedLoss;

@@ -22,7 +22,7 @@ final class LossAbort implements AutoCloseable {
     /** The monitor guards it, so no abort is under way when the connection goes to its next user. */
     private boolean isArmed = true;
 
-    /** It misses an earlier loss, so check the lease afterwards. */
+    /** Listens only for a loss from now on, so the caller must check the lease afterwards. */
     LossAbort(HeldLocks held, Transaction transaction) {
         this.held = held;
         this.pooled = transaction.connection();
@@ -43,7 +43,8 @@ final class LossAbort implements AutoCloseable {
 
     private synchronized void abort() {
         try {
-            if (isArmed && !pooled.isClosed()) { // the work can reach it through a statement, and give it back
+            // Work that has reached the connection through a statement and closed it has returned it to the pool.
+            if (isArmed && !pooled.isClosed()) {
                 direct.abort(Runnable::run);
             }
         } catch (SQLException | RuntimeException error) {

@@ -80,7 +80,7 @@ public final class Run extends Lease {
         sendRelease(fields, isLost);
     }
 
-    /** Has the causes too, since a wrapper's own message often says little. The limit also ends a cycle of causes. */
+    /** Includes the causes, since a wrapper's own message often says little. The limit also ends a cycle of causes. */
     private String textOf(Throwable error) {
         StringBuilder text = new StringBuilder().append(error);
         Throwable cause = error.getCause();

@@ -32,7 +32,7 @@ public final class Several implements AutoCloseable {
     private final Options options;
     private final List<Lease> leases = new CopyOnWriteArrayList<>();
     private final LossInterrupt interrupt = new LossInterrupt();
-    /** What {@link KeptLocks#watch} has returned. */
+    /** Whether an open transaction takes the release over, as {@link KeptLocks#watch} describes. */
     private volatile BooleanSupplier staysForCommit;
 
     // The monitor guards these.

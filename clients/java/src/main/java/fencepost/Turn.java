@@ -58,7 +58,10 @@ final class Turn implements AutoCloseable {
         }
     }
 
-    /** Only the server can tell that two pools lead to one database. {@code askForTurn} fails if that is taken. */
+    /**
+     * Refuses a nested call whose outer call has the turn on the same database, which only the server can tell if they
+     * use two pools. {@code askForTurn} fails with FP017 in that case.
+     */
     void refuseWaitForItself(Transaction.Statements askForTurn) throws SQLException, InterruptedException {
         try {
             if (isNested) {

@@ -28,7 +28,8 @@ public final class SpringFramework implements Framework {
         if (spring == null || !spring.isInWritingTransaction() || spring.isInTestTransaction()) {
             return false;
         }
-        // We are in a callback of the transaction, unless it has none. A newer one that has some shows only now.
+        // In afterCommit, the writes are committed, unless the callback has begun another transaction by hand. One
+        // without callbacks must be such a newer one. One with callbacks shows itself only by running beforeCommit.
         if (SpringStack.isInAfterCommit(client) && !spring.synchronizations().isEmpty()) {
             spring.synchronize("beforeCommit", unused -> client.warn(lock + " was used in a transaction that a "
                     + "callback has begun by hand, and must outlast its commit; use a TransactionTemplate", null));

@@ -57,6 +57,6 @@ pub use self::{
 };
 #[cfg(feature = "sqlx-postgres")]
 pub use self::{
-    transaction_lock::{LockNames, transaction_lock, transaction_lock_in},
+    transaction_lock::{LockNames, ManyNames, OneName, transaction_lock, transaction_lock_in},
     transaction_once::{TransactionOnce, create_once_table, create_once_table_named, transaction_once},
 };

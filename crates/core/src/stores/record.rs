@@ -328,7 +328,7 @@ impl Record {
             hold.expires = hold.expires.min(now.after(Duration::from_millis(hold.ttl)));
         }
         self.waiters.retain(|waiter| waiter.lasts > now.ms());
-        self.note_missed_offers(now);
+        self.apply_missed_offers(now);
         self.holders.retain(|hold| hold.expires > now.ms());
         self.serve(now)
     }

@@ -9,8 +9,8 @@
 //! still fill the pool; `NOWAIT`, which never gets a row that others lock in turn.
 //!
 //! **The user's timeouts count all attempts together.** The server sees only single attempts, so the client measures the
-//! time. At the end of the call's wait timeout it reports a busy lock, and at that of a session's timeout it lets the
-//! server raise its usual error.
+//! time. When the call's wait timeout expires, it reports a busy lock. When one of the session's timeouts does, it lets the
+//! server raise its usual error. `advance_again.sql` covers a `lock_timeout` that only the call's `setup` sets.
 
 use std::time::Duration;
 

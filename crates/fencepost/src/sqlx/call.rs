@@ -41,11 +41,13 @@ impl<'a, DB: Dialect> Call<'a, DB> {
 
         let mut leases = rows.iter().map(Row::lease).collect::<Result<Vec<_>, _>>()?;
         let mut groups: Vec<_> = rows.iter().map(Row::leases).chain([taken]).collect();
+        // Most rows share one group, which can have a thousand leases.
         groups.dedup_by(|group, last| ptr::eq(*group, *last));
         leases.extend(groups.into_iter().flatten());
         let mut seen = HashSet::new();
         leases.retain(|lease| seen.insert(ptr::from_ref(*lease)));
 
+        // Any lease beyond those that were taken for this call belongs to the caller.
         let shares_lease = leases.len() > taken.len();
         Ok(Self { rows, setup, shares_lease, leases })
     }

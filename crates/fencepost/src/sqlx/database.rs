@@ -35,7 +35,8 @@ pub trait Dialect: sqlx::Database {
     /// Runs statements without parameters in one request, and returns the values of their `BIGINT` columns.
     fn run_text(db: &mut Self::Connection, text: String) -> BoxFuture<'_, Result<Vec<Option<i64>>, sqlx::Error>>;
 
-    /// Advances the rows in a transaction of their own, and begins that of the work. If a dropped call has to end this session, it first puts the statement for that into `kill`.
+    /// Advances the rows in a transaction of their own, and begins that of the work.
+    /// If a dropped call has to end this session, it first puts the statement for that into `kill`.
     fn begin<'c>(
         db: &'c mut Self::Connection,
         call: &'c Call<'_, Self>,

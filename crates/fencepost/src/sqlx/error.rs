@@ -40,7 +40,8 @@ pub enum Error {
     /// The connection failed during the commit, so the work is either committed in full or not at all. Find out which
     /// before you repeat it.
     CommitUnknown(sqlx::Error),
-    /// Another client held the lock, or another transaction a named row, until the wait timeout expired. The work has not begun.
+    /// The wait timeout has expired, because another client held the lock or another transaction had locked a named row.
+    /// The work has not begun.
     Busy(crate::Error),
     /// `transaction_once` has neither done the work nor returned its result. The transaction can go on.
     Refused(Refusal),
@@ -81,7 +82,7 @@ impl fmt::Display for Refusal {
 
 impl Error {
     /// Returns what went wrong. Mistakes in the program or its tables are [`ErrorKind::Misconfigured`], so that only a
-    /// bad key or name is [`ErrorKind::InvalidInput`].
+    /// bad key, or a bad name of a lease, is [`ErrorKind::InvalidInput`].
     pub fn kind(&self) -> ErrorKind {
         match self {
             Error::Lease(error) | Error::Busy(error) | Error::InvalidKey(error) => error.kind(),
@@ -98,8 +99,8 @@ impl Error {
 
     /// Returns whether the work is committed.
     ///
-    /// That is unknown if the connection has failed, because `?` can have made this error from that of your own commit. An
-    /// error knows nothing of earlier calls, so don't ask one that comes after your commit.
+    /// After a broken connection that is unknown, because the error may be that of your own `commit().await?`. The answer
+    /// covers only the call that has failed, so it can be `No` even if an earlier call in your function has committed.
     pub fn applied(&self) -> Applied {
         match self {
             Error::Lease(error) if error.operation() == Operation::Run => error.applied(),

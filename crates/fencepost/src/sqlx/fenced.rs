@@ -91,7 +91,8 @@ use crate::{Lease, Wait, once::as_work_of_transaction, scope::first_loss};
 /// If you drop the future, the transaction rolls back unless its commit has already been sent, although the rows may
 /// keep the new fence. `sqlx` itself does not cancel a running statement, so the server continues with it.
 ///
-/// On PostgreSQL, the connection then returns to the pool. On MySQL, a dropped statement can leave `sqlx` waiting for a
+/// On PostgreSQL, the connection then returns to the pool, unless a lease is lost.
+/// On MySQL, a dropped statement can leave `sqlx` waiting for a
 /// reply that never comes, so `fenced` closes the connection instead, and sends a `KILL` from a separate one if the
 /// statement is still running. For the same reason, put a timeout around the whole call on MySQL, and not around a
 /// statement inside the work.

@@ -123,13 +123,21 @@ pub trait LockNames<Form> {
     fn into_names(self) -> impl Iterator<Item = impl AsRef<str>>;
 }
 
-impl<Name: AsRef<str>> LockNames<()> for Name {
+/// The form of [`LockNames`] for a string.
+#[derive(Debug)]
+pub enum OneName {}
+
+/// The form of [`LockNames`] for a list or an iterator.
+#[derive(Debug)]
+pub enum ManyNames {}
+
+impl<Name: AsRef<str>> LockNames<OneName> for Name {
     fn into_names(self) -> impl Iterator<Item = impl AsRef<str>> {
         iter::once(self)
     }
 }
 
-impl<Names: IntoIterator<Item: AsRef<str>>> LockNames<[(); 0]> for Names {
+impl<Names: IntoIterator<Item: AsRef<str>>> LockNames<ManyNames> for Names {
     fn into_names(self) -> impl Iterator<Item = impl AsRef<str>> {
         self.into_iter()
     }

@@ -21,7 +21,7 @@ use fencepost_core::{
 
 use self::{
     granting::{Step, grant_in_one_statement, is_exclusive, of},
-    queueing::{QueueStep, advance, claim_by_record, enqueue, start_waiting},
+    queueing::{QueueStep, claim_by_record, enqueue, start_waiting, take_steps},
 };
 use crate::{
     batch,
@@ -171,7 +171,7 @@ async fn claim_by_statements(
     let may_join = matches!((step, patience), (Step::Take, Patience::Queue));
     let seems_busy = may_join && is_exclusive(claim) && client.choice.acts_busy(client.waiters.take_busy_hint(name));
     if seems_busy
-        && let Some(claimed) = client.in_last_line(name, boxed(advance(client, claim, QueueStep::Join))).await?
+        && let Some(claimed) = client.in_last_line(name, boxed(take_steps(client, claim, QueueStep::Join))).await?
     {
         return Ok(claimed);
     }
@@ -180,7 +180,7 @@ async fn claim_by_statements(
         return Ok(Claimed::Granted(grant));
     }
     if let Step::Confirm = step
-        && let Some(claimed) = client.in_line(name, boxed(advance(client, claim, QueueStep::FindPlace))).await?
+        && let Some(claimed) = client.in_line(name, boxed(take_steps(client, claim, QueueStep::FindPlace))).await?
     {
         return Ok(claimed);
     }

@@ -103,7 +103,7 @@ async fn look_for_all(client: &Client) {
         next = now.after(backoff.pause().max(now.since(began))); // a slow server is asked less often
         let due = client.waiters.next_due();
         if due > now {
-            next = next.min(due); // nobody else may pass the lock on when an offer ends
+            next = next.min(due); // this client may be the only one left to pass the lock on when an offer ends
         }
     }
 }

@@ -24,7 +24,7 @@ impl Record {
     }
 
     /// Applies the rule to the offers that have ended, before they are removed.
-    pub(super) fn note_missed_offers(&mut self, now: Now) {
+    pub(super) fn apply_missed_offers(&mut self, now: Now) {
         for offer in self.holders.iter().filter(|holder| is_missed_offer(holder, now)) {
             let is_of_same_process = |waiter: &StoredWaiter| waiter.claimant.is_same_process(&offer.claimant);
             if offer.claimant.is_last_chance() {
@@ -40,7 +40,7 @@ impl Record {
 }
 
 /// The process that applies the rule is evidently alive, so its own offers don't count. With a TTL of a second or less,
-/// an offer looks like a lease, and both count.
+/// we cannot tell an offer from a lease, so an expired lease counts too.
 fn is_missed_offer(holder: &StoredHolder, now: Now) -> bool {
     let may_be_offer = holder.is_offer() || holder.ttl <= CONFIRM_WITHIN.as_millis() as u64;
     holder.expires <= now.ms() && may_be_offer && !holder.claimant.is_this_process()

@@ -122,14 +122,12 @@ fn explain_advance(error: sqlx::Error, row: &Row<'_, MySql>) -> NotBegun {
     match reply.number() {
         // The time limit, on MariaDB and on MySQL.
         1969 | 3024 => {
-            return NotBegun::Blocked {
-                lock: row.lock().to_owned(),
-                obstacle: format!(
-                    "another transaction, probably that of a paused holder, has locked a row of {table} under {}; set \
-                 MariaDB's idle_transaction_timeout or MySQL's wait_timeout, so that the server ends such transactions",
-                    row.lock()
-                ),
-            };
+            let lock = row.lock().to_owned();
+            let obstacle = format!(
+                "another transaction, probably that of a paused holder, has locked a row of {table} under {lock}; set \
+                 MariaDB's idle_transaction_timeout or MySQL's wait_timeout, so that the server ends such transactions"
+            );
+            return NotBegun::Blocked { lock, obstacle };
         }
         // A missing column or procedure. The advice goes to the log, since callers match on the database's own error.
         1054 | 1305 if words.any(|word| word == column || word == "fencepost_set_fence") => tracing::warn!(

@@ -4,8 +4,9 @@
 -- $1        the call, or what the advance has returned
 --
 -- A client that has lost its lease closes the connection to free its rows, but a server that is running a statement
--- doesn't notice that. So this makes it look, unless the user has chosen an interval. The setting exists from
--- PostgreSQL 14 on, which refuses it on other systems than Linux:
+-- doesn't notice that. So this makes it look, unless the user has chosen an interval. The odd length lets
+-- `check_rows.sql` tell ours from the user's. The setting exists from PostgreSQL 14 on, which refuses it on other systems
+-- than Linux:
 -- https://www.postgresql.org/docs/14/runtime-config-connection.html#GUC-CLIENT-CONNECTION-CHECK-INTERVAL
 SELECT {schema}fencepost_begin_work(CAST($1 AS pg_catalog.text)) AS transaction
 WHERE CASE

@@ -2,7 +2,7 @@
 //!
 //! Replacing the row by the rules of the record can do all of that, but a hot lock changes so often that a replacement
 //! rarely succeeds. So a claim takes cheaper [steps](QueueStep) first. No step calls another. Each says what comes
-//! [next](Next), and [`advance`] follows that:
+//! [next](Next), and [`take_steps`] follows that:
 //!
 //! | step | answers if | finds the claim absent if | otherwise goes on to |
 //! |---|---|---|---|
@@ -65,7 +65,7 @@ pub(super) async fn enqueue(client: &Arc<Client>, claim: &Claim) -> Result<Claim
     // A writer has just found the lock busy. Any other claim has yet to try it.
     let skipped = usize::from(!is_exclusive(claim));
     for step in [[QueueStep::Join, QueueStep::TryRules]; JOIN_ROUNDS].into_iter().flatten().skip(skipped) {
-        if let Some(claimed) = advance(client, claim, step).await? {
+        if let Some(claimed) = take_steps(client, claim, step).await? {
             return Ok(claimed);
         }
     }
@@ -73,7 +73,7 @@ pub(super) async fn enqueue(client: &Arc<Client>, claim: &Claim) -> Result<Claim
 }
 
 /// Takes `step`, and those that it leads to. `None` if the row has neither a place nor an offer for the claim.
-pub(super) async fn advance(
+pub(super) async fn take_steps(
     client: &Arc<Client>,
     claim: &Claim,
     mut step: QueueStep,

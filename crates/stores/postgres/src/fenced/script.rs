@@ -17,8 +17,8 @@ pub(super) fn install(table: &StrictTable) -> String {
     );
     let fill_trigger_function =
         format!(include_str!("../sql/strict_table/fill_trigger_function.sql"), trigger = trigger);
-    let list_fenced_functions = format!(
-        include_str!("../sql/strict_table/list_fenced_functions.sql"),
+    let list_transaction_functions = format!(
+        include_str!("../sql/strict_table/list_transaction_functions.sql"),
         schemas = find_schemas(table, "target"),
         advance = include_str!("../sql/fenced_advance.sql"),
         begin = include_str!("../sql/fenced_begin.sql"),
@@ -40,8 +40,8 @@ pub(super) fn install(table: &StrictTable) -> String {
         check_declared_lock = check_declared_lock,
         warn = warn,
         fill_trigger_function = fill_trigger_function,
-        list_fence_functions = include_str!("../sql/strict_table/list_fence_functions.sql"),
-        list_fenced_functions = list_fenced_functions,
+        list_writer_functions = include_str!("../sql/strict_table/list_writer_functions.sql"),
+        list_transaction_functions = list_transaction_functions,
         is_up_to_date = include_str!("../sql/strict_table/is_up_to_date.sql"),
         lock_table = include_str!("../sql/strict_table/lock_table.sql"),
         find_relatives = FIND_RELATIVES,

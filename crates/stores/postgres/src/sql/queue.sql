@@ -152,7 +152,8 @@ BEGIN
     END IF;
 END $$;
 
--- Whether a grant was an offer that nobody has confirmed. A confirmation moves its end beyond one TTL from its start.
+-- Whether a grant may be an offer that nobody has confirmed. A confirmation moves its end beyond one TTL from its start.
+-- A lease that was never renewed can look the same, which only costs a roll call.
 CREATE OR REPLACE FUNCTION fencepost.is_offer(since timestamptz, ttl bigint, expires_at timestamptz) RETURNS boolean
 LANGUAGE sql AS $$
     SELECT expires_at <= since + ttl * interval '1 millisecond'

@@ -43,8 +43,8 @@ BEGIN
     {check_declared_lock}
     {warn}
     {fill_trigger_function}
-    {list_fence_functions}
-    {list_fenced_functions}
+    {list_writer_functions}
+    {list_transaction_functions}
 
     IF NOT ({is_up_to_date}) THEN
         {lock_table}

@@ -97,7 +97,7 @@ end
 -- Keeps a frozen client, which still receives messages, from getting an offer for each of its waiters (W1). `record` is
 -- that of a holder whose lease has ended. If it was an offer, the client gets half a second to send a heartbeat. A live
 -- one, which has only left a waiter's future unpolled, keeps its places and their order that way (W3). If it misses
--- another offer without that heartbeat, it loses all its places, also those that hand_over.lua would not check.
+-- another offer without that heartbeat, it loses all its places at once, because hand_over.lua doesn't check heartbeats.
 local function call_roll(record)
   local ends, since = end_of(record), tonumber(record:sub(68, 81))
   if since > 0 and ends - since > PROVISIONAL_MS then return end  -- a vote is held since 0

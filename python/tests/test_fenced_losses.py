@@ -10,6 +10,7 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+import psycopg
 import psycopg2
 import pytest
 import sqlalchemy as sa
@@ -156,6 +157,26 @@ def test_a_commit_that_was_sent_keeps_its_outcome(shop: Shop, fencepost_store: M
             if is_own:
                 connection.commit()
     assert shop.total() == 1
+
+
+@on_postgres
+@pytest.mark.parametrize("connect", [psycopg.connect, psycopg2.connect], ids=["statement", "psycopg2"])
+@pytest.mark.parametrize("then", ["returns", "reads"])
+def test_a_commit_that_we_cannot_see_is_not_reported_as_rolled_back(
+    shop: Shop, fencepost_store: MemoryStore, caplog: pytest.LogCaptureFixture, connect: Any, then: str
+) -> None:
+    with contextlib.closing(connect(shop.url)) as connection:
+        lock = fencepost_store.locks.lock("a")
+        with pytest.raises(fencepost.Lost) as caught, sql.fenced(connection, lock, ORDER) as cursor:
+            cursor.execute(WRITE)
+            connection.commit() if connect is psycopg2.connect else cursor.execute("COMMIT")
+            fencepost_store.end_lease("a")
+            until(lambda: "its connection is now closed" in caplog.text)
+            if then == "reads":
+                cursor.execute("SELECT 1")
+    assert shop.total() == 1
+    assert caught.value.applied is None
+    assert "repeat the work" not in str(caught.value)
 
 
 @on_postgres

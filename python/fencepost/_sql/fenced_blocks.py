@@ -233,8 +233,17 @@ class Block:
             cause = str(error).partition("; ")[0]
             state = "what the block has committed stays, so do not run it again; only what followed is rolled back"
             error = kind(f"{cause}; {state}", lock=error.lock, applied=True)
+        elif self.watch and self.watch.has_cut and self._hides_commits and error.applied is False:
+            cause = str(error).partition("; ")[0]
+            state = "its open transaction is rolled back; run it again only if it never commits by itself"
+            error = Lost(f"{cause}; {state}", lock=error.lock, applied=None)
         self._failure = error
         return error
+
+    @property
+    def _hides_commits(self) -> bool:
+        """Whether only the server knows of the block's own commit, so that a closed connection leaves a doubt."""
+        return any(steps.database.is_postgres and steps.database.on_commit == "check" for steps in self._steps.values())
 
     def _confirm(self, doubts: Sequence[Doubt]) -> None:
         """Ask the store about the locks whose rows leave a doubt."""

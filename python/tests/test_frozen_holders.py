@@ -12,6 +12,7 @@ import sqlalchemy as sa
 from conftest import until
 from shops import Order, Shop
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
 from writers import LIBRARIES, Writer
 
 import fencepost
@@ -140,3 +141,34 @@ def test_a_caller_that_gives_up_frees_its_connection_and_logs_the_cause(
 
     (warning,) = [message for message in caplog.messages if "orders/42" in message]
     assert ("idle_transaction_timeout" if shop.is_mysql else "idle_in_transaction_session_timeout") in warning
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+@pytest.mark.parametrize("library", LIBRARIES)
+def test_the_statement_timeout_ends_the_wait_for_a_row(shop: Shop, fencepost_store: MemoryStore, library: str) -> None:
+    writer = Writer(shop, library, setup=["SET LOCAL statement_timeout = 2500"])
+    lock = (fencepost_store.locks.aio if library == "asyncio" else fencepost_store.locks).lock("a", wait=10)
+    with shop.engine.connect() as frozen:
+        frozen.execute(LOCK_ROW)
+        began = time.monotonic()
+        with pytest.raises(Exception, match="statement timeout"):
+            writer.run(print, lock, writer.rows(id=42))
+    assert time.monotonic() - began >= 2.5
+
+
+@pytest.mark.parametrize("shop", ["postgres"], indirect=True)
+def test_work_after_a_wait_has_the_whole_statement_timeout(
+    shop: Shop, fencepost_store: MemoryStore, caplog: pytest.LogCaptureFixture
+) -> None:
+    def show() -> object:
+        with shop.engine.connect() as outer:  # as in a test, the transaction goes on after the advance
+            outer.execute(sa.text("SET LOCAL statement_timeout = '1min'"))
+            session = Session(outer, join_transaction_mode="create_savepoint")
+            with session, fenced(session, fencepost_store.locks.lock("a"), sa.select(Order)):
+                return session.scalar(sa.text("SHOW statement_timeout"))
+
+    with ThreadPoolExecutor() as threads, shop.engine.connect() as frozen:
+        frozen.execute(LOCK_ROW)
+        showing = threads.submit(show)
+        until(lambda: "is waiting" in caplog.text)
+    assert showing.result() == "1min"

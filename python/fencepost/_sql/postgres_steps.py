@@ -5,6 +5,7 @@ Python only names the rows. docs/reference/fenced-transactions.md describes the 
 
 from __future__ import annotations
 
+import contextlib
 import enum
 import json
 import math
@@ -24,6 +25,8 @@ _STATUS_AND_WRITES = "SELECT pg_catalog.txid_status(%s), pg_catalog.txid_current
 _IF_IN_PROGRESS = """
 SELECT status, CASE WHEN status OPERATOR(pg_catalog.=) 'in progress' THEN ({}) END AS result
 FROM pg_catalog.txid_status(%s) AS status"""
+_STATEMENT_TIMEOUT = "SELECT pg_catalog.date_part('epoch', pg_catalog.current_setting('statement_timeout')::interval)"
+_SET_STATEMENT_TIMEOUT = "SET LOCAL statement_timeout = {:d}"
 
 
 class PostgresSteps(Steps):
@@ -46,15 +49,16 @@ class PostgresSteps(Steps):
             self._refuse_own_turn(rows)
 
         wait = self._block.wait
-        self._advanced = self._call(
-            "advance_again" if wait.has_timed_out else "advance_rows",
-            rows=rows,
-            can_ask_store=True,
-            shares_lease=self._block.shares_lease,
-            on_commit=self.database.on_commit,
-            waited_ms=int(wait.waited() * 1000),
-            wait_ms=math.ceil(wait.next_attempt(timeout_of(self.database.driver)) * 1000),
-        )
+        with self._within_statement_timeout() if wait.has_timed_out else contextlib.nullcontext():
+            self._advanced = self._call(
+                "advance_again" if wait.has_timed_out else "advance_rows",
+                rows=rows,
+                can_ask_store=True,
+                shares_lease=self._block.shares_lease,
+                on_commit=self.database.on_commit,
+                waited_ms=int(wait.waited() * 1000),
+                wait_ms=math.ceil(wait.next_attempt(timeout_of(self.database.driver)) * 1000),
+            )
 
     def begin(self) -> None:
         """See `Steps`."""
@@ -110,6 +114,17 @@ class PostgresSteps(Steps):
             named.setdefault(part.lock, []).extend({**shared, **entry} for entry in self.database.entries(part.rows))
         for lock, fence in self._block.fences.items():
             yield from ({"lock": lock, "fence": str(fence), **entry} for entry in named.get(lock, [{}]))
+
+    @contextlib.contextmanager
+    def _within_statement_timeout(self) -> Iterator[None]:
+        """Count the earlier attempts against the user's statement_timeout, which would otherwise never end the wait."""
+        ((seconds,),) = self.database.execute(_STATEMENT_TIMEOUT)
+        if seconds:
+            left_ms = math.ceil((seconds - self._block.wait.waited()) * 1000)
+            self.database.execute(_SET_STATEMENT_TIMEOUT.format(max(left_ms, 1)))
+        yield
+        if seconds:  # a test's outer transaction goes on; after an error, the rollback restores the setting
+            self.database.execute(_SET_STATEMENT_TIMEOUT.format(round(seconds * 1000)))
 
     def _refuse_own_turn(self, rows: Sequence[dict[str, Any]]) -> None:
         """Raise if the block around this one has its turn in this database, where we would wait for it for ever."""

@@ -482,7 +482,7 @@ class Locks(Jobs[Lock]):
                             await run(recording.finish(succeeded=is_success(error)))
                         raise
                     celery_retries.note_done(title)
-                    if recording:
+                    if recording and not lease._records_at_commit(recording.finish):
                         await run(recording.finish(succeeded=True))
                     return result
 

@@ -6,7 +6,11 @@ import asyncio
 import contextlib
 import contextvars
 import functools
+import json
+import os
+import subprocess
 import threading
+import time
 from collections.abc import Awaitable, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -16,7 +20,7 @@ import pytest
 import redis
 import sqlalchemy as sa
 from asgiref.sync import async_to_sync, sync_to_async
-from conftest import python
+from conftest import python, until
 from django.db import connection, connections, transaction
 from shops import Base, Order, Shop
 from sqlalchemy.orm import Session
@@ -212,6 +216,42 @@ def test_a_rollback_after_the_work_repeats_no_charge(
     else:
         assert call() is None
     assert charges == [1]
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("form", ["once_per", "job"])
+def test_a_job_succeeds_only_when_its_writes_commit(tmp_path: Path, form: str, is_async: bool, end: str) -> None:
+    url = (tmp_path / "locks").as_uri()
+    engine = sa.create_engine("sqlite://", poolclass=sa.StaticPool)
+    Base.metadata.create_all(engine)
+    session = Session(engine)
+
+    def work() -> None:
+        session.add(Order(id=43, total=0))
+
+    async def later() -> None:
+        work()
+
+    with fencepost.open(url) as locks, session:
+        asyncio.run(cast(Any, FORMS[form](locks.aio, later))) if is_async else FORMS[form](locks, work)
+        getattr(session, end)()
+        assert not locks.states()
+    engine.dispose()
+    history = subprocess.check_output([os.environ["FENCEPOST_COMMAND"], "--store", url, "jobs", "--json", "a"])
+    assert [run["outcome"] for run in json.loads(history)["runs"]] == ["succeeded" if end == "commit" else "failed"]
+
+
+def test_a_long_transaction_gets_one_warning_for_all_its_locks(
+    fencepost_store: MemoryStore, session: Session, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in "abc":
+        with fencepost_store.locks.lock(name):
+            session.get_one(Order, 42).total += 1
+    monkeypatch.setattr("fencepost._locking.keepers.PATIENCE", 0)
+    until(lambda: "stays held" in caplog.text)
+    time.sleep(1.5)  # another sweep
+    assert caplog.text.count("stays held") == 1
 
 
 @pytest.mark.parametrize("is_async", [False, True])

@@ -128,6 +128,11 @@ def finish_raised(run: _native.TickRun, error: BaseException) -> _native.Call:
     return run.finish_refused() if _is_late_refusal(error) else run.finish(succeeded=is_success(error))
 
 
+def finish_at_commit(run: _native.TickRun, is_committed: bool) -> _native.Call:
+    """Return the call that records a run whose transaction has ended after it. Its work is not repeated."""
+    return run.finish(succeeded=True) if is_committed else run.finish_refused()
+
+
 class Ending:
     """How a run has ended."""
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from fencepost import _native
 from fencepost._checks.open_transactions import around_job, prepare_checks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
-from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
+from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_at_commit, finish_raised
 from fencepost._locking.decorators import NameFrom, Naming, awaited, finished, working_under
 from fencepost._locking.leases import BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseLocks, Request
@@ -103,7 +103,8 @@ class Jobs(BaseLocks[Request]):
                 ending = Ending(succeed_after_stop=succeed_after_stop)
                 ending.is_stopping = sys.version_info >= (3, 13) and cancellations(task) > cancelled_before
                 ending.has_returned = True
-                await run(ending.record(attempt))
+                if ending.is_stopping or not lease._records_at_commit(functools.partial(finish_at_commit, attempt)):
+                    await run(ending.record(attempt))
                 return result
 
         return naming.note_job(self._client, run_if_due)

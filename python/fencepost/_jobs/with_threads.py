@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 from fencepost import _native
 from fencepost._checks.open_transactions import frameworks
 from fencepost._jobs.failures import PAUSE, Failures, OnError, check_work, logging_end
-from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_raised
+from fencepost._jobs.scheduled import Ending, Expressions, Scheduled, Zone, finish_at_commit, finish_raised
 from fencepost._locking.decorators import NameFrom, OncePer, finished, working_under
 from fencepost._locking.leases import BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseLocks, Request
@@ -106,7 +106,8 @@ class Jobs(BaseLocks[Request]):
                     except BaseException as error:
                         run(finish_raised(attempt, error))
                         raise
-                    run(attempt.finish(succeeded=True))
+                    if not lease._records_at_commit(functools.partial(finish_at_commit, attempt)):
+                        run(attempt.finish(succeeded=True))
                     return result
 
             return naming.note_job(self._client, run_if_due)

@@ -15,7 +15,7 @@ from __future__ import annotations
 import contextlib
 import threading
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextvars import Context
 from typing import Any, ClassVar
 from weakref import WeakSet, ref
@@ -33,6 +33,9 @@ PATIENCE = 10.0
 """The seconds after which a wait that involves a kept lock may be a deadlock."""
 _SECONDS_BETWEEN_SWEEPS = 1
 
+RecordRun = Callable[[bool], _native.Call]
+"""Returns the call that records the end of a job's run, given whether its writes have committed."""
+
 
 class Keeper:
     """Locks or a key that end once nobody uses them and the transactions of their work have ended."""
@@ -42,6 +45,7 @@ class Keeper:
     guard = threading.RLock()
     _kept: ClassVar[set[Keeper]] = set()
     _sweeper: threading.Timer | None = None
+    _warned_of: ClassVar[WeakSet[Transaction]] = WeakSet()
 
     users = 1
     """How many leases use the locks or wait to borrow them."""
@@ -52,7 +56,6 @@ class Keeper:
     _kept_since = 0.0
     _is_waiting = True
     _has_only_failed_work = True
-    _has_warned = False
 
     def __init__(self, client: _native.Client, names: Sequence[str], work: Work) -> None:
         self.client = client
@@ -162,9 +165,9 @@ class Keeper:
     def _lose_patience(self) -> None:
         if self._has_only_failed_work:  # a worker that forgets its rollback must not hold up the retry for ever
             self.stop_waiting()
-        elif not self._has_warned:
+        elif late := [each for each in self._transactions if each.is_open() and each not in self._warned_of]:
+            self._warned_of.update(late)  # a batch may keep thousands of locks
             logger.warning("%s stays held, since the writes of its work are still uncommitted; commit them", self)
-        self._has_warned = True
 
     @staticmethod
     def _forked() -> None:
@@ -182,6 +185,7 @@ class LockKeeper(Keeper):
     def __init__(self, client: _native.Client, names: Sequence[str], work: Work, native: _native.Lease) -> None:
         super().__init__(client, names, work)
         self.native = native
+        self._runs: list[tuple[list[Transaction], RecordRun]] = []
         request = request_of(self._workers()) if self.chain else None
         self._is_from_set_up = request is not None and request.is_in_set_up()
         if request and not request.is_in_background():
@@ -212,6 +216,13 @@ class LockKeeper(Keeper):
         self.keep(transactions, has_failed=has_failed)
         return True
 
+    def records_later(self, work: Work, record: RecordRun) -> bool:
+        """If a job's writes are uncommitted, record its run when they end, so that a rollback raises its alarm."""
+        if self.loss() or not (transactions := work.uncommitted()):
+            return False
+        self._runs.append((transactions, record))
+        return True
+
     def warn_if_it_blocks_requests(self) -> None:
         """Warn if a blocking lease outlasts its endpoint. That is certain only after its work, so call it then."""
         if self.request or (self._is_from_set_up and _is_in_clean_up()):
@@ -236,12 +247,20 @@ class LockKeeper(Keeper):
 
     def _end(self, wait: Wait | None) -> None:
         try:
+            self._record_runs(wait or run)
             if wait and not self.loss():
                 wait(self.native.release())
         except Error as error:
             logger.warning("%s", error)
         finally:
             self.native.abandon()
+
+    def _record_runs(self, wait: Wait) -> None:
+        for transactions, record in self._runs:
+            is_committed = all(each.is_committed for each in transactions)
+            if not is_committed:
+                logger.error("the run of %s has failed, since its writes have not committed", self)
+            wait(record(is_committed))
 
 
 class _UnseenWrites(Transaction):

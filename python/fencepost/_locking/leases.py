@@ -15,7 +15,7 @@ from typing import Any, Generic, TypeVar
 from fencepost import _native, _os
 from fencepost._checks.deadlocks import Hold, holds_of, refuse_blocked_holder, refuse_deadlock
 from fencepost._checks.open_transactions import Work, is_answered, refuse_open_transaction, request_of
-from fencepost._locking.keepers import LockKeeper, loss_of
+from fencepost._locking.keepers import LockKeeper, RecordRun, loss_of
 from fencepost._locking.reentry import Loan, Reentry
 from fencepost._masking import masked
 from fencepost._runtime.callers import EXCLUSIVE, Caller, Share, current_caller, has_ended, running
@@ -167,6 +167,10 @@ class BaseLease(Hold):
             if (refusal := work.refusal(is_task_ending=is_last_chance, why=why)) and not is_answered():
                 self._work = None
                 raise refusal
+
+    def _records_at_commit(self, record: RecordRun) -> bool:
+        """Leave the record of a job that has returned to the keeper. Return False if no commit is still to come."""
+        return bool(self._keeper and self._work and self._keeper.records_later(self._work, record))
 
     def _stays_held(self, error: BaseException | None) -> bool:
         """Leave the locks to the keeper if they are needed. Otherwise return False, and the caller releases them."""

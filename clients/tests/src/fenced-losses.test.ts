@@ -9,6 +9,7 @@ import { Kysely, PostgresDialect } from "kysely";
 import pg from "pg";
 import QueryStream from "pg-query-stream";
 import postgres from "postgres";
+import postgres3 from "postgres-3";
 import { connect, LIBRARY_NAMES, type LibraryName, poolOf } from "./libraries.js";
 import { ask, eventually } from "./servers.js";
 import { ADD_ONE, ORDER, openShop, pgBouncerTo, type Shop } from "./shop.js";
@@ -66,15 +67,23 @@ describe("fenced after a loss", { concurrency: 3, timeout: 600_000 }, () => {
     const shop = await openShop(test);
     const [numbers, pool] = ["SELECT generate_series(1, 1000)", poolOf(shop.url, { max: 2 })];
     const sql = postgres(shop.url, { max: 2, idle_timeout: 1, onnotice() {} });
+    const older = postgres3(shop.url, { max: 2, idle_timeout: 1, onnotice() {} });
     const cursor = new QueryStream("").cursor.constructor;
     const kysely = new Kysely<{ orders: object }>({ dialect: new PostgresDialect({ pool, cursor }) });
     const cursors: [LibraryName, Database, (tx: never) => AsyncIterable<unknown>][] = [
       ["pg", pool, (tx: pg.PoolClient) => tx.query(new QueryStream(numbers))],
       ["postgres.js", sql, (tx: typeof sql) => tx.unsafe(numbers).cursor()],
+      ["postgres.js 3", older, (tx: typeof older) => tx.unsafe(numbers).cursor()],
       ["Kysely", kysely, (tx: typeof kysely) => tx.selectFrom("orders").selectAll().stream(1)],
     ];
     for (const [name, db, open] of cursors) {
       const { send } = await connect(test, name, shop.url, { max: 1 });
+      let count = 0;
+      await shop.locks.fenced(db, ORDER, async (tx) => {
+        for await (const _ of open(tx as never)) if (++count === 2) break;
+      });
+      assert.equal(count, 2, name);
+
       let isComplete = false;
       await loseDuring(shop, db, send, async (tx) => {
         for await (const _ of open(tx as never)) await shop.pool.query(ADD_ONE).catch(() => {});

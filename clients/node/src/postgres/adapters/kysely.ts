@@ -2,7 +2,7 @@
 
 import { type Admit, hasMethods, insideTransaction, type Library, type SendStatement } from "./adapter.js";
 import { type DialectConnection, executeGuarded, mayNeedGuard } from "./kysely-postgres-js-3.js";
-import { noteCursor } from "./loan.js";
+import { lendRows } from "./loan.js";
 import { refuseOpenTransaction } from "./pg.js";
 
 /** A transaction of Kysely. */
@@ -73,20 +73,10 @@ function lend(tx: Kysely, admit: Admit): Kysely {
   return around(tx, (text, send) => {
     admit(text);
     const result = send();
-    return hasMethods<AsyncGenerator>(result, "next", "return") ? lendStream(result, admit) : result;
+    if (!hasMethods<AsyncGenerator>(result, "next", "return")) return result;
+    // A cursor of pg can be closed only while its session lasts.
+    return lendRows(result, admit, () => void result.return(undefined).catch(() => {}));
   });
-}
-
-/** Ends the stream at a loss, while its session can still close the cursor, and then makes the work's loop fail. */
-async function* lendStream(stream: AsyncGenerator, admit: Admit): AsyncGenerator {
-  let isRevoked = false;
-  const onRevoke = () => {
-    isRevoked = true;
-    stream.return(undefined).catch(() => {});
-  };
-  noteCursor(admit, { onRevoke });
-  yield* stream;
-  if (isRevoked) admit(""); // throws the loss, or the stream would look complete
 }
 
 /**

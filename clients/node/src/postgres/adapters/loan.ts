@@ -84,6 +84,18 @@ export function noteCursor(admit: Admit, cursor: OpenCursor): void {
   LOANS.get(admit)?.cursors.push(cursor);
 }
 
+/** Passes the rows of a cursor on. If a loss has cut them short, the work's loop fails, so that they don't look complete. */
+export async function* lendRows(rows: AsyncIterable<unknown>, admit: Admit, close?: () => void): AsyncGenerator {
+  let isRevoked = false;
+  const onRevoke = () => {
+    isRevoked = true;
+    close?.();
+  };
+  noteCursor(admit, { onRevoke });
+  yield* rows;
+  if (isRevoked) admit(""); // throws the loss
+}
+
 export function workHasEnded(): FencepostError {
   return failure("invalid", "the work has ended, so this statement was not sent; await it inside the work");
 }

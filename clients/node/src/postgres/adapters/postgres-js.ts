@@ -8,6 +8,7 @@ import {
   type LockTarget,
   outsideTransaction,
 } from "./adapter.js";
+import { lendRows } from "./loan.js";
 import { type Guard, guardTransaction, type Query } from "./postgres-js-3.js";
 
 interface Sql {
@@ -28,6 +29,8 @@ interface Sql {
 interface Hooks {
   /** Throws if the query must not run. */
   beforeQuery(query: Query): void;
+  /** Returns what stands in for the rows of a cursor. */
+  replaceRows?(rows: AsyncIterable<unknown>): unknown;
   /** Returns what stands in for the method `name`, if anything. */
   replace(name: PropertyKey, method: (...args: unknown[]) => unknown): unknown;
 }
@@ -92,6 +95,7 @@ async function forgiving(tx: Sql, savepoint: NonNullable<Sql["savepoint"]>): Pro
 function lend(tx: Sql, admit: Admit): Sql {
   return viewOf(tx, {
     beforeQuery: (query) => admit(query.strings[0] ?? ""),
+    replaceRows: (rows) => lendRows(rows, admit), // version 3 ends them without an error when the session ends
     replace(name, method) {
       if (name === "rollback") return async () => admit("ROLLBACK");
       if (name === "prepare") return async () => admit("COMMIT");
@@ -144,6 +148,7 @@ function viewOf(tx: Sql, hooks: Hooks): Sql {
       }
       handler(query);
     };
+    if (hooks.replaceRows) hookCursor(query, hooks.replaceRows);
     return Object.assign(query, { handler: Object.assign(hooked, handler) });
   };
   const withInnerView = (given: unknown) =>
@@ -162,6 +167,16 @@ function viewOf(tx: Sql, hooks: Hooks): Sql {
   VIEWS.add(view);
   if (FORGIVING.get(tx) === tx) FORGIVING.set(view, view);
   return view;
+}
+
+/** With a callback, `cursor` returns the query instead of its rows. */
+function hookCursor(query: object, replaceRows: NonNullable<Hooks["replaceRows"]>): void {
+  if (!hasMethods<{ cursor(...args: unknown[]): AsyncIterable<unknown> }>(query, "cursor")) return;
+  const { cursor } = query;
+  query.cursor = (...args) => {
+    const rows = cursor.apply(query, args);
+    return ("then" in rows ? rows : replaceRows(rows)) as typeof rows;
+  };
 }
 
 /** A transaction has no options, but its queries do. This one never runs. */

@@ -19,7 +19,6 @@ from fencepost._checks.open_transactions import prepare_checks
 from fencepost._frameworks import watch_frameworks
 from fencepost._jobs import celery_retries
 from fencepost._jobs.with_asyncio import Jobs, until_lost
-from fencepost._locking import keepers
 from fencepost._locking.decorators import NameFrom, Naming, check_arguments, is_success
 from fencepost._locking.leases import BaseLease, BaseLock, logging_errors
 from fencepost._locking.lock_requests import BaseElection
@@ -31,7 +30,7 @@ from fencepost._once.claimed_keys import Once
 from fencepost._once.json_values import EMPTY, AioOnceOptions, Codec, Plain, encode_for_cell
 from fencepost._runtime.callers import current_caller, running
 from fencepost._runtime.native_calls import run_async as run
-from fencepost._runtime.options import Deadline, Span, options
+from fencepost._runtime.options import Span, options
 from fencepost._runtime.process import opens
 from fencepost._runtime.resuming import AsyncResuming
 from fencepost._runtime.tasks import until_ended
@@ -226,16 +225,10 @@ class Lock(BaseLock[Lease]):
         reentry = Reentry(self._client, self._names)
         if reentry.is_contended():
             await asyncio.sleep(0)  # an eager task runs before its parent has begun to wait for it
-        deadline = Deadline.after(self._options.wait)
         while not (loan := self._refuse_mistakes(reentry)):
-            if limit := reentry.limit(self._options.wait):
-                try:
-                    return Lease(await run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
-                except Busy as busy:
-                    call = self._begin_waiting(limit.time_left(busy))
-            if native := await run(call, reentry.watch_for_lender()):
+            if native := await run(call, reentry.watch(self._options.wait)):
                 return Lease(native, self, current_caller())
-            call = self._begin_waiting(deadline.left())
+            call = self._begin_waiting(reentry.time_left(self._options.wait))
 
         with loan:
             while not loan.is_granted():
@@ -414,13 +407,19 @@ class Locks(Jobs[Lock]):
         """
         call = Once(self._client, key, payload, codec)
         await prepare_checks()
-        if pending := call.prepare(wait, again=again, in_transaction=in_transaction):
-            return call.results.decode(pending)
-        chosen = options(ttl, wait, max_hold, labels)
-        with call.beginning():
-            begun = await run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
-        if not isinstance(begun, _native.Work):
-            return call.results.decode(begun)
+        while True:
+            if pending := call.prepare(wait, again=again, in_transaction=in_transaction):
+                return call.results.decode(pending)
+            chosen = options(ttl, wait, max_hold, labels)
+            with call.beginning():
+                claiming = _native.once(self._client, key, call.payload, keep_for, again, chosen)
+                begun = await run(claiming, call.reentry.watch(wait))
+            if isinstance(begun, _native.Work):
+                break
+            if begun is not None:
+                return call.results.decode(begun)
+            wait = call.reentry.time_left(wait)
+
         if shield is False:
             return call.outcome(await call.run_async(begun, work), work)
         return call.outcome(await call.run_shielded(begun, work, outlives_caller=bool(shield)), work)

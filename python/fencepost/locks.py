@@ -17,7 +17,6 @@ from fencepost import _native, aio
 from fencepost._checks.deadlocks import entering_frames
 from fencepost._jobs import celery_retries
 from fencepost._jobs.with_threads import Jobs
-from fencepost._locking import keepers
 from fencepost._locking.decorators import (
     NameFrom,
     Naming,
@@ -33,6 +32,7 @@ from fencepost._locking.reentry import Reentry
 from fencepost._once import shielded_work
 from fencepost._once.claimed_keys import Once
 from fencepost._once.json_values import EMPTY, Codec, OnceOptions, Plain, encode_for_cell
+from fencepost._once.kept_keys import KeyKeeper
 from fencepost._runtime.callers import current_caller, running
 from fencepost._runtime.native_calls import run
 from fencepost._runtime.options import Span, options
@@ -184,18 +184,16 @@ class Lock(BaseLock[Lease]):
         """Return a lease that the client releases as soon as nothing refers to it."""
         call = self._begin()
         reentry = Reentry(self._client, self._names)
-        if loan := self._refuse_mistakes(reentry, is_blocking=True):
-            with loan:
-                while not loan.is_granted():
-                    loan.turn.pause()
-                return Lease(loan.keeper.native, self, current_caller(), loan)
-        warn_of_blocked_loop(self._options.wait)
-        if limit := reentry.limit(self._options.wait):
-            try:
-                return Lease(run(self._begin_waiting(keepers.PATIENCE)), self, current_caller())
-            except Busy as busy:
-                call = self._begin_waiting(limit.time_left(busy))
-        return Lease(run(call), self, current_caller())
+        while not (loan := self._refuse_mistakes(reentry, is_blocking=True)):
+            warn_of_blocked_loop(self._options.wait)
+            if native := run(call, reentry.watch(self._options.wait)):
+                return Lease(native, self, current_caller())
+            call = self._begin_waiting(reentry.time_left(self._options.wait))
+
+        with loan:
+            while not loan.is_granted():
+                loan.turn.pause()
+            return Lease(loan.keeper.native, self, current_caller(), loan)
 
     def __enter__(self) -> Lease:
         lease = self._take().__enter__()
@@ -358,15 +356,18 @@ class Locks(Jobs[Lock]):
         raises `Lost` if it cannot read it. An error about this call's key or store has an `http_status` to answer with.
         """
         call = Once(self._client, key, payload, codec)
-        if pending := call.prepare(wait, again=again, in_transaction=in_transaction, is_blocking=True):
-            return call.results.decode(pending)
-        warn_of_blocked_loop(wait)
-        chosen = options(ttl, wait, max_hold, labels)
-        with call.beginning():
-            begun = run(_native.once(self._client, key, call.payload, keep_for, again, chosen))
-        if not isinstance(begun, _native.Work):
-            return call.results.decode(begun)
-        return call.outcome(call.run(begun, work), work)
+        while not (pending := call.prepare(wait, again=again, in_transaction=in_transaction, is_blocking=True)):
+            warn_of_blocked_loop(wait)
+            chosen = options(ttl, wait, max_hold, labels)
+            with call.beginning():
+                claiming = _native.once(self._client, key, call.payload, keep_for, again, chosen)
+                begun = run(claiming, call.reentry.watch(wait))
+            if isinstance(begun, _native.Work):
+                return call.outcome(call.run(begun, work), work)
+            if begun is not None:
+                return call.results.decode(begun)
+            wait = call.reentry.time_left(wait)
+        return call.results.decode(pending)
 
     def once_per(
         self,
@@ -510,4 +511,5 @@ class Locks(Jobs[Lock]):
         This cannot wait for the work of `aio.once`, so await `locks.aio.close()` if you use that.
         """
         shielded_work.warn_of_unfinished(self._client)
+        KeyKeeper.end_before_close(self._client)
         run(self._client.close())

@@ -11,6 +11,7 @@ import pytest
 import sqlalchemy as sa
 from conftest import Servers
 from fastapi import BackgroundTasks, Depends, FastAPI, Request
+from fastapi.responses import StreamingResponse
 from sqlalchemy import orm
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from web import request, serving
@@ -147,7 +148,7 @@ class Site:
                 self.errors.append(error)
             self.ended += 1
 
-    async def serve(self) -> list[bytes]:
+    async def serve(self, requests: int) -> list[bytes]:
         async def status(port: int) -> bytes:
             async with request(port, "POST /") as response:
                 return (await response.read()).split()[1]
@@ -156,10 +157,17 @@ class Site:
             await self.watched(scope, receive, send)
 
         async with serving(app) as port:
-            statuses = await asyncio.gather(*(status(port) for _ in range(REQUESTS)))
+            statuses = await asyncio.gather(*(status(port) for _ in range(requests)))
         await asyncio.gather(*self.tasks)
         await self.async_engine.dispose()
         return statuses
+
+    def expect(self, writes_each: int, requests: int = REQUESTS) -> None:
+        statuses = asyncio.run(self.serve(requests))
+        assert (self.errors, statuses, self.ended) == ([], [b"200"] * requests, requests)
+        with self.engine.connect() as connection:
+            assert connection.scalar(sa.select(Counter.count)) == requests * writes_each
+        assert not self.locks.states()
 
 
 @pytest.fixture
@@ -206,8 +214,41 @@ def test_each_answered_write_is_stored(site: Site, place: str, form: str, kind: 
         site.app.middleware("http")(site.commit_after)
     site.app.post("/", dependencies=dependencies)(blocking if kind == "blocking" else awaited)
 
-    statuses = asyncio.run(site.serve())
-    assert (site.errors, statuses, site.ended) == ([], [b"200"] * REQUESTS, REQUESTS)
-    with site.engine.connect() as connection:
-        assert connection.scalar(sa.select(Counter.count)) == REQUESTS * (3 if task else 1)
-    assert not site.locks.states()
+    site.expect(3 if task else 1)
+
+
+@pytest.mark.parametrize("place", ["endpoint", "function"])
+@pytest.mark.parametrize("kind", ["blocking", "awaited"])
+def test_a_stream_enters_the_kept_lock_of_its_request(site: Site, place: str, kind: str) -> None:
+    async def awaited(session: Any) -> AsyncIterator[str]:
+        await site.add_locked(session)
+        yield "."
+
+    def blocking(session: Any) -> Iterator[str]:
+        with site.locks.lock("a", wait=20):
+            add(session)
+        yield "."
+
+    async def endpoint(session: Annotated[Any, Depends(getattr(site, kind))]) -> StreamingResponse:
+        if place == "endpoint":
+            await site.add_locked(session)
+        else:
+            await (asyncio.to_thread(add, session) if kind == "blocking" else session.run_sync(add))
+        return StreamingResponse((blocking if kind == "blocking" else awaited)(session))
+
+    site.app.post("/", dependencies=site.lock_in(place, "block"))(endpoint)
+    site.expect(2)
+
+
+@pytest.mark.parametrize("place", ["request", "function"])
+def test_a_background_task_that_needs_more_locks_undoes_no_write(site: Site, place: str) -> None:
+    async def both() -> None:
+        async with site.locks.aio.several(["a", "b"], wait=20):
+            pass
+
+    async def endpoint(session: Annotated[Any, Depends(site.awaited)], background: BackgroundTasks) -> None:
+        await session.execute(sa.update(Counter).values(count=Counter.count + 1))
+        background.add_task(both)
+
+    site.app.post("/", dependencies=[Depends(site.awaited), *site.lock_in(place, "block")])(endpoint)
+    site.expect(1, requests=1)

@@ -82,7 +82,7 @@ class Hold:
             holds = self._caller.holds.get(name, [])
             if self._ref in holds:
                 holds.remove(self._ref)
-            if self._share in (shares := self._caller.shares.get(name, Counter())):
+            if (shares := self._caller.shares.get(name)) and self._share in shares:
                 shares[self._share] -= 1
             if not holds:
                 self._caller.holds.pop(name, None)

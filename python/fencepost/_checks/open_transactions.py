@@ -49,6 +49,8 @@ class Transaction:
     """A transaction with uncommitted writes. Its framework calls `check_commit` and `end`."""
 
     is_committed = False
+    is_undone = False
+    """Whether a rollback has undone the writes. That of a savepoint leaves the transaction open."""
     _has_ended = False
 
     def __init__(self) -> None:
@@ -65,7 +67,7 @@ class Transaction:
 
     def end(self, wait: Wait, *, is_committed: bool) -> None:
         """Report that the database has committed it or rolled it back."""
-        self.is_committed, self._has_ended = is_committed, True
+        self.is_committed, self.is_undone, self._has_ended = is_committed, not is_committed, True
         while self.watchers:
             self.watchers.pop().end_if_due(wait)
 
@@ -81,8 +83,11 @@ class HttpRequest(Protocol):
     def is_answered(self) -> bool:
         """Return whether the client may have received the status of the response."""
 
-    def is_in_background(self, *, in_any_task: bool = False) -> bool:
+    def is_in_background(self) -> bool:
         """Return whether it is running a background task, which comes after the response and before the clean-up."""
+
+    def waits_for(self, grouped: Any) -> bool:
+        """Return whether a task from one of its task groups streams the response, or is part of a background task."""
 
     def is_in_set_up(self) -> bool:
         """Return whether it is setting up the dependencies of its endpoint."""

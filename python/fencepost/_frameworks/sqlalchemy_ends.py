@@ -63,7 +63,6 @@ class _SessionTransaction(Transaction):
     """The transaction of a session, as seen from the savepoint in which the work has ended."""
 
     _has_just_committed = False
-    _is_undone = False
 
     def __init__(self, session: Any, level: Any) -> None:
         super().__init__()
@@ -82,17 +81,16 @@ class _SessionTransaction(Transaction):
 
     def note_end(self, level: Any) -> None:
         is_committed, self._has_just_committed = self._has_just_committed, False
-        self._is_undone |= ref(level) in self.levels and not is_committed
+        self.is_undone |= ref(level) in self.levels and not is_committed
         if level.parent is None:
             _of_sessions[level.session].remove(self)
-            self.end(_wait, is_committed=not self._is_undone)
+            self.end(_wait, is_committed=not self.is_undone)
 
 
 class _ConnectionTransaction(Transaction):
     """The transaction of a plain connection. Each `do_` method stands in for the dialect's method of that name."""
 
     has_savepoint = False
-    _is_undone = False
 
     def __init__(self, connection: Any) -> None:
         super().__init__()
@@ -113,7 +111,7 @@ class _ConnectionTransaction(Transaction):
             self.end(_wait, is_committed=False)
             raise
         commit(proxy)
-        self.end(_wait, is_committed=not self._is_undone)
+        self.end(_wait, is_committed=not self.is_undone)
 
     def do_rollback(self, rollback: Callable[..., None], proxy: Any) -> None:
         rollback(proxy)
@@ -121,7 +119,7 @@ class _ConnectionTransaction(Transaction):
 
     def do_rollback_to_savepoint(self, rollback: Callable[..., None], connection: Any, name: str) -> None:
         # We cannot tell whether this savepoint has the work's writes. If it hasn't, `once` merely stores no result.
-        self._is_undone |= self.has_savepoint
+        self.is_undone |= self.has_savepoint
         rollback(connection, name)
 
 

@@ -42,9 +42,11 @@ class _Request:
         flags = {each.f_locals.get("response_started") for each in own}
         return True in flags or False not in flags  # without any flag, assume that it is
 
-    def is_in_background(self, *, in_any_task: bool = False) -> bool:
-        tasks = self._tasks() if in_any_task else [self.task]
-        return any("starlette.background" in map(_module, _frames(task)) for task in tasks)
+    def is_in_background(self) -> bool:
+        return _is_in("starlette.background", self.task)
+
+    def waits_for(self, grouped: Any) -> bool:
+        return _is_in("starlette.responses", grouped) or any(_is_in("starlette.background", t) for t in self._tasks())
 
     def is_in_set_up(self) -> bool:
         return any(_module(each).startswith("fastapi.dependencies.") for each in _frames(self.task))
@@ -74,6 +76,10 @@ def _frames(task: asyncio.Task[Any]) -> list[FrameType]:
     if task is running():
         return list(stack(sys._getframe(1)))[::-1]
     return [frame for each in awaited_by(task) if (frame := getattr(each, "cr_frame", None))]
+
+
+def _is_in(module: str, task: asyncio.Task[Any]) -> bool:
+    return module in map(_module, _frames(task))
 
 
 def _is_application(frame: FrameType) -> bool:

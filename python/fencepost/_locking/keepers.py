@@ -119,6 +119,19 @@ class Keeper:
         self._is_waiting = False
         self.end_if_due(None)
 
+    def release_if_answered(self) -> bool:
+        """End early, as by a loss, if an error would roll back the writes of a request that is answered."""
+        if not (is_answered(self.request) and (self.is_kept or self.work.uncommitted())):
+            return False
+        logger.error("%s ends before its commit to avoid a deadlock, so another holder may overwrite its writes", self)
+        if self.is_kept:
+            self.stop_waiting()
+        else:
+            with self.guard:
+                self._forget()
+            self._end(None)
+        return True
+
     def _workers(self) -> list[Any]:
         return [worker for each in self.chain if (worker := each()) and not has_ended(worker)]
 
@@ -164,6 +177,8 @@ class Keeper:
 
     def _lose_patience(self) -> None:
         if self._has_only_failed_work:  # a worker that forgets its rollback must not hold up the retry for ever
+            if not self.users:
+                logger.warning("%s ends although the writes of its failed work are uncommitted; roll them back", self)
             self.stop_waiting()
         elif late := [each for each in self._transactions if each.is_open() and each not in self._warned_of]:
             self._warned_of.update(late)  # a batch may keep thousands of locks
@@ -186,7 +201,8 @@ class LockKeeper(Keeper):
         super().__init__(client, names, work)
         self.native = native
         self._runs: list[tuple[list[Transaction], RecordRun]] = []
-        request = request_of(self._workers()) if self.chain else None
+        has_task = self.chain and not isinstance(self.chain[-1](), threading.Thread)
+        request = request_of(self._workers()) if has_task else None
         self._is_from_set_up = request is not None and request.is_in_set_up()
         if request and not request.is_in_background():
             with self.guard:

@@ -162,7 +162,7 @@ class BaseLease(Hold):
 
         Set `is_last_chance` if none of the program's code follows the work, so that any uncommitted write counts.
         """
-        if work := self._work:
+        if (work := self._work) and (work.records or is_last_chance):
             why = "commit before the work returns" if is_last_chance and work.uncommitted() else None
             if (refusal := work.refusal(is_task_ending=is_last_chance, why=why)) and not is_answered():
                 self._work = None
@@ -181,6 +181,8 @@ class BaseLease(Hold):
             return False
         self._is_left_to_keeper = self._released = True
         self._give_up()
+        if self._share.mode == "reentrant":
+            self._caller.disown(self._client)
         if error is None:
             self._check_committable()
         return True

@@ -178,7 +178,7 @@ class BaseLocks(Generic[Request]):
         chosen = options(ttl, wait, None, None)
 
         def enter(chosen: Options) -> _native.Call:
-            return self._client.enter(current_caller().reentrant(self._client), name, chosen)
+            return self._client.enter(current_caller().reentrant(self._client, name), name, chosen)
 
         return self._request(
             self._client,

@@ -5,15 +5,16 @@ commit, and the commit for that request. So it gets a `Loan` of the kept lock in
 background task that asks for the lock of its own HTTP request, since the request may commit only after that task.
 
 Two callers can also each keep a lock and wait for the other's. Locks that are taken in the order of their names cannot
-form such a cycle, so we put a `WaitLimit` on a request for a name that sorts before one that the caller keeps.
+form such a cycle, so we limit the wait for a name that sorts before one that the caller keeps.
 """
 
 from __future__ import annotations
 
 import asyncio
 import functools
+import threading
+import time
 from collections.abc import Callable, Sequence
-from typing import NamedTuple
 
 from fencepost import _native
 from fencepost._checks.open_transactions import HttpRequest, frameworks, is_answered, request_of
@@ -26,24 +27,30 @@ from fencepost._runtime.options import Deadline, Span
 from fencepost._runtime.turns import Turn
 from fencepost.errors import Busy, Invalid
 
+_MAX_SECONDS_BETWEEN_LOOKS = 1
+
 
 class Reentry:
     """Decides whether a request for `names` borrows a kept lock, waits with a limit, or asks the store as usual."""
 
+    _next_look = 0.0
+    _suspected_since: float | None = None
+
     def __init__(self, client: _native.Client, names: Sequence[str]) -> None:
         self._client = client
         self._names = names
+        self._began = time.monotonic()
         self._keepers = self._watched()
 
     def lender(self, *, can_borrow: bool = True) -> Keeper | None:
         """Return the keeper that lends these locks to the caller. Raise if it could only wait for itself."""
-        for keeper in self._overlapping():
+        for keeper in self._overlapping() if self._keepers else ():
             keeper.end_if_due(None)
             if keeper.is_over or not self._is_own(keeper):
                 continue
             if can_borrow and set(self._names) <= set(keeper.names):
                 return keeper
-            if not _release_if_answered(keeper):
+            if not keeper.release_if_answered():
                 raise Invalid(
                     f"{keeper} stays held until the open transaction ends, so this call would wait for itself; commit "
                     "first, or pass `in_transaction=True` to the earlier call if it protects no rows",
@@ -55,15 +62,15 @@ class Reentry:
         """Raise if the caller keeps one of these locks. Use it for a request that cannot borrow them."""
         self.lender(can_borrow=False)
 
-    def limit(self, wait: Span | None) -> WaitLimit | None:
-        """Return the limit for a wait in the store, if it needs one."""
-        if not self._keepers or (wait is not None and _native.seconds(wait) <= keepers.PATIENCE):
+    def watch(self, wait: Span | None) -> Callable[[], bool] | None:
+        """Return the test to repeat during a wait in the store, if a kept lock can come to matter for that wait."""
+        if wait == 0 or not (self._keepers or _may_have_siblings()):
             return None
-        first = min(self._names, default="")
-        later = [each for each in self._keepers if each.is_kept and max(each.names) > first and self._is_own(each)]
-        if later or any(each.is_kept and self._may_wait_for_us(each) for each in self._overlapping()):
-            return WaitLimit(later, Deadline.after(wait))
-        return None
+        return self._look
+
+    def time_left(self, wait: Span | None) -> float | None:
+        """Return what remains of the wait timeout."""
+        return None if wait is None else max(self._began + _native.seconds(wait) - time.monotonic(), 0)
 
     def is_contended(self) -> bool:
         """Return whether a keeper has one of the locks."""
@@ -71,23 +78,46 @@ class Reentry:
 
     def is_kept_by_loop(self) -> bool:
         """Return whether one of the locks waits for a commit of the event loop that runs in this thread."""
+        if not self._keepers:
+            return False
         tasks = [each.committer() for each in self._overlapping() if each.is_kept]
         return any(isinstance(each, asyncio.Task) and each.get_loop() is running_loop() for each in tasks)
 
-    def watch_for_lender(self) -> Callable[[], bool] | None:
-        """Return a function that tells a waiting task when to stop waiting and borrow the lock, or None.
+    def _look(self) -> bool:
+        """Return whether the caller should stop waiting and borrow the lock. Raise if it seems to be in a deadlock.
 
         Under `gather`, a sibling may get the lock first, and keep it until their parent commits. The parent waits for
-        this task, so the store would never grant the lock.
+        this caller, so the store would never grant the lock.
         """
-        if not any(each.is_recording for each in frameworks) or len(self._chain) == 1:
-            return None
+        now = time.monotonic()
+        if now < self._next_look:
+            return False
+        self._next_look = now + min((now - self._began) / 2, _MAX_SECONDS_BETWEEN_LOOKS)  # thousands may be waiting
+        self._keepers = self._watched()
+        kept = [each for each in self._overlapping() if each.is_kept]
+        if any(map(self._is_own, kept)):
+            return True
 
-        def has_lender() -> bool:
-            self._keepers = self._watched()
-            return any(map(self._is_own, self._overlapping()))
+        first = min(self._names)
+        later = [each for each in self._keepers if each.is_kept and max(each.names) > first and self._is_own(each)]
+        if not (later or any(map(self._may_wait_for_us, kept))):
+            self._suspected_since = None
+            return False
+        self._suspected_since = self._suspected_since or now
+        if now - self._suspected_since < keepers.PATIENCE:
+            return False
 
-        return has_lender
+        released = [each.release_if_answered() for each in later]
+        if released and all(released):
+            return False
+        if later:
+            why = f"this caller keeps {later[0]} until its commit; take a transaction's locks in the order of "
+            why += "their names, or together with `several`"
+        else:
+            why = "this process keeps it until a commit that may be waiting for this call; commit first"
+        wanted = " or ".join(self._names)
+        message = f"{wanted} is still held after {keepers.PATIENCE:g} s, which may be a deadlock, because {why}"
+        raise Busy(message, lock=first)
 
     def _watched(self) -> list[Keeper]:
         if not Keeper.watched:
@@ -120,7 +150,7 @@ class Reentry:
         if self._request and request.is_same(self._request):
             is_awaited = keeper.is_kept or self._request.is_in_background()
         else:
-            is_awaited = self._is_grouped_below(keeper) and request.is_in_background(in_any_task=True)
+            is_awaited = self._is_grouped_below(keeper) and request.waits_for(self._chain[-1])
         return is_awaited and (keeper.is_kept or keeper.has_block or bool(keeper.work.uncommitted()))
 
     def _is_grouped_below(self, keeper: Keeper) -> bool:
@@ -133,27 +163,12 @@ class Reentry:
         return is_orphan or (self._is_grouped_below(keeper) and not (keeper.request and keeper.request.is_answered()))
 
 
-class WaitLimit(NamedTuple):
-    """A wait that is cut short after `PATIENCE`."""
-
-    later: list[Keeper]
-    """The caller's kept locks whose names come after the wanted one."""
-    deadline: Deadline
-
-    def time_left(self, busy: Busy) -> float | None:
-        """Raise `Busy`, unless the caller has to give up its kept locks. Then return how much longer it may wait."""
-        released = [_release_if_answered(each) for each in self.later]
-        if released and all(released):
-            return self.deadline.left()
-        if self.later:
-            why = (
-                f"this caller keeps {self.later[0]} until its commit; take a transaction's locks in the order of "
-                "their names, or together with `several`"
-            )
-        else:
-            why = "this process keeps it until a commit that may be waiting for this call; commit first"
-        message = f"{busy.lock} is still held after {keepers.PATIENCE:g} s, which may be a deadlock, because {why}"
-        raise Busy(message, lock=busy.lock, holder=busy.holder, ahead=busy.ahead) from None
+def _may_have_siblings() -> bool:
+    """Return whether another thread or task may share the caller's session. Other threads get a cheaper wait."""
+    if not any(each.is_recording for each in frameworks):
+        return False
+    worker = waiting_tasks.worker()
+    return not (isinstance(worker, threading.Thread) and (worker.daemon or worker is threading.main_thread()))
 
 
 class Loan:
@@ -200,12 +215,3 @@ class Loan:
             self.keeper.borrower = None
         self.turn.end()
         self.keeper.leave()
-
-
-def _release_if_answered(keeper: Keeper) -> bool:
-    """Release a kept lock before its commit if the response has begun, since an error would lose the writes."""
-    if not (keeper.is_kept and is_answered(keeper.request)):
-        return False
-    logger.error("%s ends before its commit to avoid a deadlock, so another holder may overwrite its writes", keeper)
-    keeper.stop_waiting()
-    return True

@@ -68,11 +68,11 @@ class Once:
             refuse_inside_own_transaction(self._lock)
             refuse_open_transaction(self._lock, "transaction_once")
             self._work = Work(self._lock)
-        reentry = Reentry(self._client, [self._lock])
-        earlier = reentry.lender()
+        self.reentry = Reentry(self._client, [self._lock])
+        earlier = self.reentry.lender()
         if isinstance(earlier, KeyKeeper) and earlier.text and earlier.payload == self.payload and not again:
             return earlier.text
-        reentry.refuse_self_wait()
+        self.reentry.refuse_self_wait()
         return None
 
     @contextlib.contextmanager

@@ -5,6 +5,7 @@ from __future__ import annotations
 from fencepost import _native
 from fencepost._checks.open_transactions import Wait, Work
 from fencepost._locking.keepers import Keeper
+from fencepost._runtime import process, waiting_tasks
 from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run
 from fencepost.errors import Error
@@ -21,6 +22,19 @@ class KeyKeeper(Keeper):
         self.payload = payload
         self.text = text
 
+    @classmethod
+    def end_before_close(cls, client: _native.Client | None = None) -> None:
+        """End the keys that a client, or by default the process, would free although their work is done.
+
+        A client waits for its other threads and tasks, so those can still commit.
+        """
+        for keeper in [each for each in cls._kept.copy() if isinstance(each, cls)]:
+            if client is None or (keeper.client is client and keeper.committer() in (None, *waiting_tasks.chain())):
+                keeper.stop_waiting()
+
+    def _awaits_transactions(self) -> bool:
+        return super()._awaits_transactions() and not any(each.is_undone for each in self._transactions)
+
     def _end(self, wait: Wait | None) -> None:
         is_committed = all(each.is_committed for each in self._transactions)
         if not is_committed:
@@ -31,3 +45,6 @@ class KeyKeeper(Keeper):
             problem = str(error)
         if problem and is_committed:
             logger.warning("%s: %s", self, problem)
+
+
+process.before_finish.append(KeyKeeper.end_before_close)

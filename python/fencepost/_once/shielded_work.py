@@ -22,6 +22,7 @@ from fencepost import _native
 from fencepost._checks.open_transactions import frameworks
 from fencepost._locking.own_tasks import delegate
 from fencepost._masking import masked
+from fencepost._once.kept_keys import KeyKeeper
 from fencepost._runtime.callers import Caller, current_caller
 from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run_async
@@ -140,6 +141,7 @@ async def _close_now(client: _native.Client, time_for_locks: float) -> None:
             await asyncio.wait(tasks, timeout=_TIME_TO_CANCEL)
     finally:
         warn_of_unfinished(client)
+        KeyKeeper.end_before_close(client)
         # AnyIO repeats a cancellation at each `await`.
         await asyncio.shield(run_async(client.close(time_for_locks)))
 

@@ -37,6 +37,12 @@ class Share(NamedTuple):
 EXCLUSIVE = Share("exclusive")
 
 
+class _Owners(NamedTuple):
+    usual: _native.Reentrant
+    of_held: dict[str, _native.Reentrant]
+    """The earlier owners of the locks that the caller held when it got the usual one."""
+
+
 class Caller:
     """A thread, greenlet or task. It does not keep its leases alive."""
 
@@ -44,13 +50,20 @@ class Caller:
         self.holds: dict[str, list[ref[Any]]] = {}
         self.shares: dict[str, Counter[Share]] = {}
         """How many of those holds have each share, so that the check for deadlocks need not visit every reader."""
-        self._owners: WeakKeyDictionary[_native.Client, _native.Reentrant] | None = None
+        self._owners: WeakKeyDictionary[_native.Client, _Owners] | None = None
 
-    def reentrant(self, client: _native.Client) -> _native.Reentrant:
-        """Return the owner of this caller's re-entrant locks."""
+    def reentrant(self, client: _native.Client, name: str) -> _native.Reentrant:
+        """Return the owner for which this caller enters a re-entrant lock."""
         if self._owners is None:
             self._owners = WeakKeyDictionary()
-        return self._owners.setdefault(client, _native.Reentrant())
+        owners = self._owners.get(client) or self._owners.setdefault(client, _Owners(_native.Reentrant(), {}))
+        return owners.of_held.get(name, owners.usual) if name in self.holds else owners.usual
+
+    def disown(self, client: _native.Client) -> None:
+        """Become a stranger to the re-entrant locks that outlast their leases. A thread may serve another request."""
+        if self._owners is not None:
+            of_held = {name: self.reentrant(client, name) for name in list(self.holds)}
+            self._owners[client] = _Owners(_native.Reentrant(), of_held)
 
     def adopt_running_task(self) -> None:
         """Let the running task count as this caller."""

@@ -49,12 +49,12 @@ def _eventlet_hub(eventlet: Any) -> Hub | None:
     return None
 
 
-def wait(hub: Hub, call: _native.Call) -> Any:
+def wait(hub: Hub, call: _native.Call, until: Callable[[], bool] | None) -> Any:
     """Wait for a call while other greenlets run. If this one is killed or times out, the call is cancelled."""
     thread = threading.get_native_id()
     if thread not in _readers:
         _readers[thread] = _Reader(hub, thread)
-    return _readers[thread].wait(call)
+    return _readers[thread].wait(call, until)
 
 
 class _Reader:
@@ -68,13 +68,15 @@ class _Reader:
         self._results: dict[int, tuple[bool, Any]] = {}
         hub.spawn(self._read)
 
-    def wait(self, call: _native.Call) -> Any:
+    def wait(self, call: _native.Call, until: Callable[[], bool] | None) -> Any:
         ticket = self._mailbox.start(call)
         if not isinstance(ticket, _native.Ticket):
             return ticket
         arrived = self._waiting[ticket.number] = self._hub.semaphore(0)
         try:
-            arrived.acquire()
+            while not arrived.acquire(timeout=_TICK if until else None):
+                if until and until():
+                    return None
             succeeded, value = self._results[ticket.number]
         finally:
             del self._waiting[ticket.number]

@@ -8,6 +8,7 @@ descriptor readable, which wakes the event loop.
 from __future__ import annotations
 
 import asyncio
+import selectors
 import sys
 import threading
 from collections.abc import Callable
@@ -23,12 +24,30 @@ from fencepost._runtime.process import forward_log
 _LOOK_EVERY = 0.1
 
 
-def run(call: _native.Call) -> Any:
-    """Wait for a call to the store, without the GIL."""
+def run(call: _native.Call, until: Callable[[], bool] | None = None) -> Any:
+    """Wait for a call to the store, without the GIL. Cancel it and return None once `until` returns True."""
     forward_log()
     if "greenlet" in sys.modules and (hub := greenlets.current_hub()):
-        return greenlets.wait(hub, call)
-    return call.wait()
+        return greenlets.wait(hub, call, until)
+    if until is None:
+        return call.wait()
+
+    mailbox = _native.Mailbox()
+    ticket = mailbox.start(call)
+    if not isinstance(ticket, _native.Ticket):
+        return ticket
+    try:
+        with getattr(selectors, "PollSelector", selectors.SelectSelector)() as selector:
+            selector.register(mailbox.fileno(), selectors.EVENT_READ)
+            while selector.select(_LOOK_EVERY) or not until():
+                for _, succeeded, value in mailbox.take():
+                    if succeeded:
+                        return value
+                    raise value
+        return None
+    finally:
+        ticket.cancel()
+        del mailbox  # this releases a lease that has just arrived
 
 
 def run_until(call: _native.Call, stop: threading.Event) -> Any:

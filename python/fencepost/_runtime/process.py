@@ -33,6 +33,9 @@ _forwarder: threading.Thread | None = None
 _has_multiprocessing_hook = False
 _lock_directories: set[str] = set()
 
+before_finish: list[Callable[[], None]] = []
+"""The last steps that need the stores."""
+
 
 def opens(client: _native.Client) -> None:
     """Note that this process opens a store."""
@@ -86,6 +89,8 @@ def _finish() -> None:
     _notice_fork()
     if not _has_called_store:
         return  # nothing was opened
+    for step in before_finish:
+        step()
     _native.close_all().wait()
     _native.end_log()
     if _forwarder is None:

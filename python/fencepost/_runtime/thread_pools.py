@@ -25,17 +25,19 @@ def pool_job() -> Any:
     """Return the future of the call that this thread runs for a pool, or None. The thread itself outlives the call."""
     if not isinstance(running(), threading.Thread):
         return None
-    for frame in stack(sys._getframe()):
+    frame = sys._getframe().f_back
+    while frame:  # each lock comes here, and `stack` would cost a call per frame
         if frame.f_globals.get("__name__") in _POOLS:
             job = frame.f_locals.get("future") or getattr(frame.f_locals.get("self"), "future", None)
             if job is not None:
                 return job
+        frame = frame.f_back
     return None
 
 
-def warn_if_job_is_hidden(worker: object, harm: str) -> None:
-    """Log the `harm` if the worker is a thread of AnyIO, since `pool_job` should then have found its job."""
-    if isinstance(worker, threading.Thread) and worker.name.startswith("AnyIO worker"):
+def warn_if_job_is_hidden(thread: threading.Thread, harm: str) -> None:
+    """Log the `harm` if this is a thread of AnyIO, since `pool_job` should then have found its job."""
+    if thread.name.startswith("AnyIO worker"):
         log_once(f"this version of AnyIO hides the jobs of its threads, so {harm}; upgrade fencepost")
 
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import threading
 import time
 from collections.abc import Callable, Iterator
 from contextvars import Context
@@ -37,7 +38,9 @@ def chain(in_context: Callable[[], object] | None = None) -> list[Any]:
     `in_context` is called in the context of each waiting task before that task resumes.
     """
     found = [worker()]
-    warn_if_job_is_hidden(found[0], _HARM)
+    if isinstance(found[0], threading.Thread):  # no task can await it
+        warn_if_job_is_hidden(found[0], _HARM)
+        return found
     _let_task_begin_to_wait(found[0])
     while (waiter := _waiter(found[-1])) and waiter[0] not in found:
         task, context = waiter

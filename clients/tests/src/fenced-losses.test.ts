@@ -93,6 +93,33 @@ describe("fenced after a loss", { concurrency: 3, timeout: 600_000 }, () => {
     }
   });
 
+  it("node: a loss causes no error event on a connection of Kysely, which would end the process", async (test) => {
+    const shop = await openShop(test);
+    const errors: string[] = [];
+    const pool = poolOf(shop.url, { max: 2 }).on("connect", (client) =>
+      client.on("error", (error) => errors.push(error.message)),
+    );
+    const cursor = new QueryStream("").cursor.constructor;
+    const db = new Kysely<{ orders: object }>({ dialect: new PostgresDialect({ pool, cursor }) });
+    const { send } = await connect(test, "Kysely", shop.url, { max: 1 });
+    await loseDuring(shop, db, send, async (tx) => {
+      for await (const _ of (tx as typeof db).selectFrom("orders").selectAll().stream(1))
+        await shop.pool.query(ADD_ONE).catch(() => {});
+    });
+    const outlastsCancel =
+      "DO $$BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN PERFORM pg_sleep(2); END$$";
+    await loseDuring(shop, db, send, (tx) => send(tx, outlastsCancel));
+    assert.deepEqual(errors, []);
+  });
+
+  it("node: a lost lease frees the rows of a running statement in pg's pipeline mode", async (test) => {
+    const shop = await openShop(test);
+    const pool = poolOf(shop.url, { max: 1, pipeline: true } as pg.PoolConfig);
+    const send: Send = (tx, text) => (tx as pg.PoolClient).query(text);
+    await loseDuring(shop, pool, send, (tx) => send(tx, "SELECT 1 FROM pg_sleep(600)"));
+    await shop.locks.fenced(pool, ORDER, (tx) => tx.query(ADD_ONE));
+  });
+
   it("node: a single Client can repeat a call whose lease was lost, and commits nothing beside tx", async (test) => {
     const shop = await openShop(test);
     const client = await clientOf(test, shop);

@@ -43,6 +43,8 @@ export interface Adapter {
   isExhausted?: (() => boolean) | undefined;
   /** Whether the user has passed a `Client` of `pg` instead of a pool. */
   isSingleConnection?: boolean;
+  /** Whether we may terminate a session on the server. `pg` would emit an error event, which can end the process. */
+  survivesTermination?: boolean;
 }
 
 /** The user's own transaction, as `transactionLock` and `transactionOnce` need it. */

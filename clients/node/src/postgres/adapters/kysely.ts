@@ -70,38 +70,43 @@ function guarded(db: Kysely): Kysely {
 }
 
 function lend(tx: Kysely, admit: Admit): Kysely {
-  return around(tx, (text, send) => {
+  return around(tx, (text, send, _, release) => {
     admit(text);
     const result = send();
     if (!hasMethods<AsyncGenerator>(result, "next", "return")) return result;
     // A cursor of pg can be closed only while its session lasts.
-    return lendRows(result, admit, () => void result.return(undefined).catch(() => {}));
+    return lendRows(result, admit, () => void result.return(undefined).then(release, release));
   });
 }
 
 /**
  * Returns a copy whose statements pass through `intercept`. A plugin could not do this, since compiled queries and
- * `withoutPlugins()` go around it.
+ * `withoutPlugins()` go around it. Kysely holds all other statements back until a stream's reader has finished, unless
+ * `intercept` calls `release`.
  */
 function around(
   tx: Kysely,
-  intercept: (text: string, send: () => unknown, connection: DialectConnection) => unknown,
+  intercept: (text: string, send: () => unknown, connection: DialectConnection, release: () => void) => unknown,
 ): Kysely {
   // Kysely's connection has private fields, so its methods must be called on the original.
-  const intercepting: ProxyHandler<DialectConnection> = {
+  const intercepting = (release: () => void): ProxyHandler<DialectConnection> => ({
     get(connection, name) {
       const member = Reflect.get(connection, name);
       if (typeof member !== "function") return member;
       return (...args: unknown[]) => {
         const call = () => Reflect.apply(member, connection, args);
         const sends = name === "executeQuery" || name === "streamQuery";
-        return sends ? intercept(Object(args[0]).sql, call, connection) : call();
+        return sends ? intercept(Object(args[0]).sql, call, connection, release) : call();
       };
     },
-  };
+  });
   const executor = tx.getExecutor();
   const replacement = executor.withConnectionProvider({
-    provideConnection: (use) => executor.provideConnection((connection) => use(new Proxy(connection, intercepting))),
+    provideConnection: (use) =>
+      executor.provideConnection((connection) => {
+        const { promise: released, resolve } = Promise.withResolvers<void>();
+        return Promise.race([use(new Proxy(connection, intercepting(resolve))), released]);
+      }),
   });
   // Kysely has no way to set a transaction's executor, but `withPlugin` builds its copy from what this method returns.
   executor.withPlugin = () => replacement;

@@ -11,7 +11,7 @@ export interface PgConnection {
 export interface PgClient extends PgConnection, EventEmitter {
   readonly connectionParameters?: { query_timeout?: unknown };
   /** `pg-native` has none. */
-  readonly connection?: EventEmitter;
+  readonly connection?: EventEmitter & { readonly stream?: { destroy(): void } };
   readonly readyForQuery?: boolean;
   readonly pipeline?: boolean;
   getTransactionStatus?(): string | null;
@@ -21,4 +21,5 @@ export interface PgClient extends PgConnection, EventEmitter {
 /** Closes the connection, so that its pool discards it. Without a listener, a later error would end the process. */
 export function closeClient(client: PgClient): void {
   void client.on("error", () => {}).end();
+  if (client.pipeline) client.connection?.stream?.destroy(); // in that mode, `end` waits for the running statements
 }

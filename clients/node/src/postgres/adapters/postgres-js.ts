@@ -53,6 +53,7 @@ export const postgresJs: Library = {
     return {
       timeZone: "UTC",
       timeoutMs: timeoutOf(db),
+      survivesTermination: true,
       runTransaction: (body, admit) =>
         db.begin(async (given) => {
           const tx = await guarded(given);

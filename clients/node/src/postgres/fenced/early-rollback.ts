@@ -43,7 +43,7 @@ async function stopStatement(adapter: Adapter, transactionId: bigint, rolledBack
   let isOver = false;
   let lastRequest: Promise<unknown> | undefined;
   // A cancellation keeps the connection, but doesn't close a cursor.
-  for (const how of ["pg_cancel_backend", "pg_terminate_backend"]) {
+  for (const how of ["pg_cancel_backend", adapter.survivesTermination ? "pg_terminate_backend" : "pg_cancel_backend"]) {
     // A pooler can give the same process to somebody else, so we find it by its transaction.
     const text =
       `SELECT pg_catalog.${how}(pid) FROM pg_catalog.pg_stat_activity ` +

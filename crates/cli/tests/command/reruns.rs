@@ -60,7 +60,7 @@ fn the_command_of_the_page_runs_each_kind_of_job_again_from_another_directory() 
     assert_eq!(fs::read_to_string(app.join("fixed")).unwrap(), tick);
 
     finish(&mut in_prod(&["jobs", "--check", "--quiet"])).with_code(0);
-    for name in ["ticks", "line", "function"] {
+    for name in ["ticks", "period", "line", "function"] {
         let repeated = paste(world, &commands[name]).with_code(64);
         assert!(repeated.stderr.contains("has already succeeded"), "{name}: {}", repeated.stderr);
     }
@@ -85,6 +85,15 @@ fn the_flag_works_beside_the_usual_ones_and_the_run_is_no_first_attempt() {
     world.finish(&["jobs", "--check"]).with_code(0);
     world.run(&["--rerun"], "a", "true").ended().with_code(64);
     world.run(&flags, "a", "true").ended().with_code(75);
+}
+
+#[test]
+fn a_job_without_ticks_runs_again_only_until_it_has_succeeded() {
+    let world = World::new();
+    world.run(&["--once-per", "1d"], "a", "false").ended().with_code(1);
+    assert!(world.finish(&["rerun-job", "a"]).with_code(64).stderr.contains("run --rerun"));
+    assert_eq!(world.run(&["--rerun"], "a", "echo ran").ended().with_code(0).stdout, "ran\n");
+    assert_eq!(world.run(&["--rerun"], "a", "echo ran").ended().with_code(64).stdout, "");
 }
 
 #[test]

@@ -14,7 +14,7 @@ use fencepost_core::{
     name::LockName,
 };
 
-use super::{Job, Jobs, Outcome, Run, TickLog, recording::millis, tick_log::Rerun};
+use super::{Job, Jobs, MAX_RUNS, Outcome, Run, TickLog, recording::millis, tick_log::Rerun};
 use crate::grant_id::GrantId;
 
 /// How often the caller reads the store while it waits.
@@ -84,12 +84,12 @@ impl Jobs {
             let is_over = now >= rerun.until_unix_ms;
             let mut begun = None;
             // A host whose clock is behind would still accept the request, so its expiry alone proves nothing.
-            let mut look = |tick_log: &mut TickLog| {
+            let mut check_or_withdraw = |tick_log: &mut TickLog| {
                 let last = tick_log.find(rerun.tick_unix_ms).map(|entry| entry.grant);
                 begun = last.filter(|grant| Some(*grant) != previous);
                 is_over && begun.is_none() && tick_log.end_request(rerun.tick_unix_ms)
             };
-            TickLog::edit(&cell, &mut look).await?;
+            TickLog::edit(&cell, &mut check_or_withdraw).await?;
             if is_over || begun.is_some() {
                 return Ok(begun);
             }
@@ -128,6 +128,11 @@ impl Job {
     /// Checks that the tick may run again. The default is [`tick_to_rerun`](Self::tick_to_rerun).
     pub(crate) fn rerun_of(&self, tick_unix_ms: Option<u64>, now_unix_ms: u64) -> Result<Rerun, Error> {
         let name = &self.name;
+        if self.schedule.is_none() && !self.is_unknown() {
+            return Err(
+                refusal(format!("{name:?} has no schedule")).advise("run it again with `fencepost run --rerun`")
+            );
+        }
         if self.schedule.is_none() {
             return Err(refusal(format!("this store and namespace have no scheduled job named {name:?}"))
                 .advise("use those of the job's hosts, and check the name with `fencepost jobs`"));
@@ -146,6 +151,10 @@ impl Job {
         if tick > now_unix_ms || !(is_on_schedule || last.is_some() || Some(tick) == usual) {
             return Err(refusal(format!("{} is not a past tick of {name:?}", instant(tick)))
                 .advise("`fencepost jobs --json` shows the job's schedule and the tick of each run"));
+        }
+        let is_forgotten = self.runs.len() >= MAX_RUNS && self.runs.iter().all(|run| run.started_unix_ms > tick);
+        if last.is_none() && is_forgotten {
+            tracing::warn!("the history of {name:?} no longer shows whether the tick {} has succeeded", instant(tick));
         }
         let failed = last.filter(|run| run.outcome == Outcome::Failed).map(|run| run.grant);
         Ok(Rerun { tick_unix_ms: tick, failed, until_unix_ms: u64::MAX })

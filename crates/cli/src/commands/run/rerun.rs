@@ -1,7 +1,13 @@
 //! `fencepost run --rerun`: its flags, and the call for the tick that runs again.
 
 use clap::Args;
-use fencepost::{Efficiency, Locks, claim::Mode, scheduler::Scheduled};
+use fencepost::{
+    Efficiency, Locks,
+    claim::Mode,
+    clock::{BootClock, wall_unix_ms},
+    jobs::{Outcome, Problem},
+    scheduler::Scheduled,
+};
 
 use crate::{
     arguments::{Wanted, values},
@@ -14,8 +20,8 @@ pub(super) struct Rerun {
     ///
     /// Use this after you have fixed the cause of a failure, beside --schedule or --once-per or in their place. The run
     /// holds the job's lock and is recorded, so its success ends the alarm. A job with a schedule gets the tick that has
-    /// failed or was missed in FENCEPOST_TICK. If the store doesn't know the job, as in another namespace, nothing runs
-    /// and the exit code is 64.
+    /// failed or was missed in FENCEPOST_TICK. If the store doesn't know the job, as in another namespace, or if it
+    /// has already succeeded, nothing runs and the exit code is 64.
     #[arg(long = "rerun", id = "rerun")]
     pub(super) is_set: bool,
     /// With --rerun, the scheduled time to run, such as 2027-01-04T02:00:00Z
@@ -44,6 +50,8 @@ impl Rerun {
             return refuse(&cause, "use those of the job's hosts, and check the name with `fencepost jobs`");
         }
 
+        let has_succeeded = record.runs.first().is_some_and(|run| run.outcome == Outcome::Succeeded);
+        let is_overdue = record.health(wall_unix_ms(&BootClock)).problems.contains(&Problem::Overdue);
         match record.parsed_schedule() {
             Some(_) if wanted.mode() != Mode::Exclusive => {
                 refuse("a scheduled job needs its lock alone", "remove --shared or --permits")
@@ -51,6 +59,9 @@ impl Rerun {
             Some(schedule) => Ok(Some(locks.on_schedule(name.as_str(), schedule)?)),
             None if record.schedule.is_some() => refuse("this host doesn't know the job's time zone", "update tzdata"),
             None if self.tick.is_some() => refuse("the job has no schedule", "remove --tick"),
+            None if has_succeeded && !is_overdue => {
+                refuse("the job's last run has already succeeded", "to force another, use --record instead")
+            }
             None => Ok(None),
         }
     }

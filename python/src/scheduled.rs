@@ -273,7 +273,8 @@ impl TickRun {
             match run {
                 Some(Run { turn, lease, stage: Stage::Started(recording), .. }) if lease.check().is_ok() => {
                     let _ = turn.finish(Outcome::Succeeded).await; // the caller gets the check's own error
-                    let reason = "the work has run, but Fencepost has refused the way in which it ended";
+                    let reason =
+                        "the work has run, but its writes did not commit, or Fencepost has refused how it ended";
                     recording.because(Some(reason)).finish(Outcome::Failed, None).await;
                     Ok(())
                 }

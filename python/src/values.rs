@@ -247,6 +247,12 @@ impl Work {
         .finishing())
     }
 
+    /// Raises `Lost` if the lease of the key has ended.
+    fn check(&self, py: Python<'_>) -> PyResult<()> {
+        let checked = self.0.get().and_then(|own| locked(own).as_ref().map(|guard| guard.lease().check()));
+        checked.unwrap_or(Ok(())).map_err(|error| errors::raised(py, &error))
+    }
+
     /// Leaves the key free, since the work failed.
     fn leave(&self) -> PyResult<Call> {
         let guard = taken(&self.0)?;

@@ -143,7 +143,11 @@ impl fmt::Display for Refusal {
             },
             Refusal::OtherPayload => f.write_str("another request has used this key; use a new key for a new request"),
             Refusal::ResultNotKept { by, .. } => {
-                write!(f, "{by} did this work, but its result could not be stored; the work is not done again")
+                write!(
+                    f,
+                    "{by} has run this work but left no result, for example because that was too long or the work's \
+                     transaction was rolled back; the work is not done again"
+                )
             }
         }
     }

@@ -88,7 +88,7 @@ async fn keep_current(client: Weak<Client>, clock: Arc<dyn Clock>, own: Arc<OwnJ
         }
         reported.extend(reading.iter().flat_map(|reading| values_of(reading, wall_unix_ms(&*clock))));
         for ((gauge, name), value) in &reported {
-            Series::of_job(name).set(*gauge, *value);
+            Series::of_job(name).set(gauge, *value);
         }
         reported.retain(|_, value| !value.is_nan());
         of_store.set("fencepost_jobs_readable", reading.is_some().into());

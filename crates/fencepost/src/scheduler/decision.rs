@@ -57,7 +57,7 @@ impl Look {
         Self { state, requested_tick: None, has_unfinished_tick: false }
     }
 
-    /// Makes a host look again soon if a tick has failed or was missed. A healthy job costs no requests between ticks.
+    /// Makes a host look again soon if a tick has failed or was missed. Otherwise a job costs no requests between ticks.
     pub(super) fn awaiting_requests(self, decision: Decision, until_next: Duration) -> Decision {
         let may_be_requested = self.has_unfinished_tick || self.state == TickState::Expected;
         decision.asking_again_within((may_be_requested && RERUN_RECHECK < until_next).then_some(RERUN_RECHECK))

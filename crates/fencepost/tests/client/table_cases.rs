@@ -4,14 +4,14 @@ use std::time::Duration;
 
 use fencepost::{
     Correctness, ErrorKind, Locks, Namespace,
-    clock::ManualClock,
+    clock::{BootClock, Clock, ManualClock},
     sqlx::{Error, Row, fenced, transaction_lock_in},
     stores::postgres::fenced::FencedTable,
 };
 use fencepost_servers::{ClientLog, Network, PostgresServer};
 use serde_json::Value;
 use sqlx::{Connection, Executor, PgConnection, PgPool, Postgres, Row as _};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use crate::{
     open_on,
@@ -182,7 +182,7 @@ impl Bank {
         other.execute(static_sql(format!("BEGIN; {}", blocker.replace("{fence}", &fence.to_string())))).await.unwrap();
 
         let log = ClientLog::begin();
-        let began = Instant::now();
+        let began = BootClock.now();
         let unblock = async {
             if case["unblock"] == "after_warning" {
                 while log.warnings("is waiting") == 0 {
@@ -193,7 +193,8 @@ impl Bank {
         };
         let (result, ()) = tokio::join!(call, unblock);
         let least = Duration::from_millis(case["min_ms"].as_u64().unwrap_or(0));
-        assert!(began.elapsed() >= least, "{} has ended after {:?}", case["name"], began.elapsed());
+        let took = BootClock.now().since(began);
+        assert!(took >= least, "{} has ended after {took:?}", case["name"]);
         other.execute("ROLLBACK").await.unwrap();
         result
     }

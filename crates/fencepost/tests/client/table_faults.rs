@@ -9,6 +9,7 @@ use std::{
 };
 
 use fencepost::{
+    clock::{BootClock, Clock},
     sqlx::{Error, Row, fenced},
     stores::{mysql, postgres},
     url::StoreUrl,
@@ -89,12 +90,12 @@ macro_rules! blocks_only_its_own_rows {
             assert_matches!(outcome, Err(Error::Database(error)) if error.to_string().contains(message));
         }
 
-        let began = tokio::time::Instant::now();
+        let began = BootClock.now();
         let impatient = locks.lock("items/1").wait(Duration::from_millis(500));
         let impatient = impatient.run_fenced(&pool, [Row::of("items").key("id", 1)], async |_| Ok::<_, Error>(()));
         let outcome = timeout(PATIENCE, impatient).await.expect("the wait timeout ends the wait");
         assert_matches!(outcome, Err(Error::Busy(busy)) if busy.lock().unwrap().as_str() == "items/1");
-        assert!(began.elapsed() >= Duration::from_secs(1));
+        assert!(BootClock.now().since(began) >= Duration::from_secs(1));
 
         // A patient successor warns, shares its connection, and sells when the frozen transaction has ended.
         let log = ClientLog::begin();

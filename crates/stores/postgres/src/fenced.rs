@@ -16,7 +16,7 @@ use fencepost_core::{
 };
 use tokio_postgres::{GenericClient, Row, error::SqlState};
 
-use self::script::quoted;
+use self::script::{Declaration, quoted};
 pub use self::strict::{NO_FENCE, StrictTable, WRONG_LOCK};
 use crate::session::Parameter;
 
@@ -71,7 +71,8 @@ impl FencedTable {
 
     /// Returns a [`StrictTable`] for the same table and column, whose triggers check every insert, update and delete.
     pub fn strict(&self) -> StrictTable {
-        StrictTable { table: self.qualified(&self.table), column: self.column.clone(), lock: None, keeps_lock: true }
+        let table = self.qualified(&self.table);
+        StrictTable(Declaration { table, column: self.column.clone(), lock: None, keeps_lock: true })
     }
 
     /// Shuts out older holders by advancing a row to `fence`, and returns the row.

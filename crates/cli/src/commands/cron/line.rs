@@ -242,7 +242,7 @@ impl Run<'_> {
     async fn until_stopped(&self, supervisor: &Supervisor<'_>) -> Outcome {
         let grant = GrantInfo { tick: Some((self.tick_unix_ms, self.attempt)), ..GrantInfo::of(&self.watcher) };
         let mut running = pin!(supervisor.run_with(&self.watcher, grant));
-        let repeatable_tick = Some(self.tick_unix_ms).filter(|_| !self.is_final);
+        let repeatable_tick = (!self.is_final).then_some(self.tick_unix_ms);
         tokio::select! {
             biased;
             outcome = &mut running => return outcome,

@@ -53,6 +53,7 @@ pub(super) enum QueueStep {
 }
 
 /// What a step has found out.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Next {
     Answer(Claimed),
     /// The row has neither a place nor an offer for the claim.
@@ -132,6 +133,7 @@ async fn try_rules(client: &Arc<Client>, claim: &Claim) -> Result<Next, Error> {
 }
 
 /// What [`claim_unless_joinable`] has made of a claim.
+#[expect(clippy::large_enum_variant, reason = "the large variant is the usual one")]
 enum Tried {
     /// The record now has the claim, as a holder or a waiter.
     Applied(ClaimOutcome),

@@ -1,10 +1,21 @@
 //! Puts the SQL that installs or removes a strict table together from its files. `strict_table.sql` has the outline.
 
-use super::StrictTable;
+use fencepost_core::fence::pattern::LockPattern;
 
 const FIND_RELATIVES: &str = include_str!("../sql/strict_relatives.sql");
 
-pub(super) fn install(table: &StrictTable) -> String {
+/// What the user has said about a strict table.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Declaration {
+    /// The quoted name, with its schema if the user has named one.
+    pub(super) table: String,
+    pub(super) column: String,
+    pub(super) lock: Option<LockPattern>,
+    /// Whether an earlier declaration stays, because the caller has neither replaced nor removed it.
+    pub(super) keeps_lock: bool,
+}
+
+pub(super) fn install(table: &Declaration) -> String {
     let check_declared_lock = format!(
         include_str!("../sql/strict_table/check_declared_lock.sql"),
         keeps_lock = table.keeps_lock,
@@ -53,7 +64,7 @@ pub(super) fn install(table: &StrictTable) -> String {
     ))
 }
 
-pub(super) fn removal(table: &StrictTable) -> String {
+pub(super) fn removal(table: &Declaration) -> String {
     block(&format!(
         include_str!("../sql/strict_table_removal.sql"),
         table = literal(&table.table),
@@ -62,7 +73,7 @@ pub(super) fn removal(table: &StrictTable) -> String {
 }
 
 /// `target` is an SQL expression for the table's id.
-pub(super) fn find_warnings(table: &StrictTable, target: &str) -> String {
+pub(super) fn find_warnings(table: &Declaration, target: &str) -> String {
     // The catalog stores the text of a trigger's condition as a list of bytes.
     let advancing: Vec<_> = "fencepost.advancing".bytes().map(|byte| byte.to_string()).collect();
     format!(
@@ -73,18 +84,18 @@ pub(super) fn find_warnings(table: &StrictTable, target: &str) -> String {
     )
 }
 
-fn find_schemas(table: &StrictTable, target: &str) -> String {
+fn find_schemas(table: &Declaration, target: &str) -> String {
     format!(include_str!("../sql/strict_schemas.sql"), target = target, column = literal(&table.column))
 }
 
 /// The names of the columns in the declared lock, as a list of strings.
-fn lock_columns(table: &StrictTable) -> String {
+fn lock_columns(table: &Declaration) -> String {
     let parts = table.lock.iter().flat_map(|lock| lock.parts(|_| String::new(), literal));
     parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join(", ")
 }
 
 /// An expression for the declared lock of a row. It is null if there is none, or if one of its columns is null.
-fn lock_of(table: &StrictTable, row: &str) -> String {
+fn lock_of(table: &Declaration, row: &str) -> String {
     let Some(lock) = &table.lock else { return "NULL::text".to_owned() };
     let parts = lock.parts(literal, |column| format!("{row}.{}::text", quoted(column)));
     format!("(({}) COLLATE \"C\")", parts.join(" || "))

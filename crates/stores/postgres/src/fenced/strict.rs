@@ -35,7 +35,7 @@ use fencepost_core::{
     url::StoreUrl,
 };
 
-use super::script::{self, literal};
+use super::script::{self, Declaration, literal};
 use crate::{
     config::PostgresConfig,
     connection::Connection,
@@ -86,14 +86,7 @@ pub const WRONG_LOCK: &str = "FP011";
 /// A rejected write has the SQLSTATE [`STALE_FENCE`](super::STALE_FENCE), [`WRONG_LOCK`] or [`NO_FENCE`]. If your
 /// driver hides it, check the constraint name: `fencepost_stale`, `fencepost_wrong_lock` or `fencepost_no_fence`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct StrictTable {
-    /// The quoted name, with its schema if the user has named one.
-    pub(super) table: String,
-    pub(super) column: String,
-    pub(super) lock: Option<LockPattern>,
-    /// Whether an earlier declaration stays, because the caller has neither replaced nor removed it.
-    pub(super) keeps_lock: bool,
-}
+pub struct StrictTable(pub(super) Declaration);
 
 impl StrictTable {
     /// Declares which lock protects each row, with column names in braces, as in `accounts/{id}`.
@@ -106,19 +99,19 @@ impl StrictTable {
     /// Fails with [`InvalidInput`](fencepost_core::error::ErrorKind::InvalidInput) if the braces are empty or unpaired,
     /// or if the pattern is empty, is longer than 512 bytes or has control characters.
     pub fn lock(self, pattern: &str) -> Result<Self, Error> {
-        Ok(Self { lock: Some(LockPattern::new(pattern)?), keeps_lock: false, ..self })
+        Ok(Self(Declaration { lock: Some(LockPattern::new(pattern)?), keeps_lock: false, ..self.0 }))
     }
 
     /// Removes the table's [declared lock](Self::lock), so that it accepts changes under other locks again.
     #[must_use]
     pub fn without_lock(self) -> Self {
-        Self { lock: None, keeps_lock: false, ..self }
+        Self(Declaration { lock: None, keeps_lock: false, ..self.0 })
     }
 
     /// Returns the SQL that adds the column, the triggers and their side tables, for your own migration tool. It is
     /// safe to repeat, since it upgrades an older installation and takes no lock on a table that is up to date.
     pub fn install_statements(&self) -> Vec<String> {
-        vec![script::install(self)]
+        vec![script::install(&self.0)]
     }
 
     /// Returns the SQL that removes the triggers and the fences of deleted rows, but keeps the column.
@@ -127,7 +120,7 @@ impl StrictTable {
     /// stale writes until you fence it again. The SQL fails for a partition or child of a strict table, because the
     /// parent would lose its checks too. You can drop such a table without this step.
     pub fn removal_statements(&self) -> Vec<String> {
-        vec![script::removal(self)]
+        vec![script::removal(&self.0)]
     }
 
     /// Makes the table strict in the database that `url` names, as `fencepost fence-table --strict` does.
@@ -145,14 +138,14 @@ impl StrictTable {
     /// # Cancel safety
     /// This call is cancel safe, because the server applies the whole change or none of it.
     pub async fn install(&self, url: StoreUrl) -> Result<(), Error> {
-        let target = format!("pg_catalog.to_regclass({})", literal(&self.table));
-        let query = script::find_warnings(self, &target);
+        let target = format!("pg_catalog.to_regclass({})", literal(&self.0.table));
+        let query = script::find_warnings(&self.0, &target);
         let warnings = run(&url, |session| async move {
             let warnings = session.query_text(&query, &[]).await?;
             session.script(&self.install_statements().join(";\n")).await.map(|()| warnings)
         });
         for warning in warnings.await?.iter().filter_map(|row| row.try_get::<_, &str>(0).ok()) {
-            tracing::warn!("{}: {warning}", self.table);
+            tracing::warn!("{}: {warning}", self.0.table);
         }
         Ok(())
     }
@@ -167,8 +160,8 @@ impl StrictTable {
     pub async fn is_installed(&self, url: StoreUrl) -> Result<bool, Error> {
         let query = format!(
             include_str!("../sql/strict_is_installed.sql"),
-            table = literal(&self.table),
-            column = literal(&self.column),
+            table = literal(&self.0.table),
+            column = literal(&self.0.column),
         );
         run(&url, |session| async move { Ok(!session.query_text(&query, &[]).await?.is_empty()) }).await
     }

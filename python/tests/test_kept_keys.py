@@ -11,6 +11,7 @@ import pytest
 import sqlalchemy as sa
 from conftest import Program, Servers
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
+from sqlalchemy.orm import Session
 from test_kept_locks import ADD, engine, locks, total, writer  # noqa: F401
 
 import fencepost
@@ -70,3 +71,21 @@ def test_a_cancellation_right_after_the_commit_leaves_the_results(
                 assert await asyncio.to_thread(redis_locks.once, key, lambda: 2, wait=5) == 1
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize("kind", ["session", "connection"])
+@pytest.mark.parametrize("has_savepoint", [False, True])
+def test_a_commit_that_postgres_turns_into_a_rollback_leaves_no_result(
+    servers: Servers, redis_locks: fencepost.Locks, kind: str, has_savepoint: bool
+) -> None:
+    address = sa.make_url(servers["postgres"].url).set(drivername="postgresql+psycopg", query={})
+    database = sa.create_engine(address, poolclass=sa.NullPool)
+    opened: Any = Session(database) if kind == "session" else database.connect()
+    with opened:
+        opened.execute(sa.text("CREATE TEMPORARY TABLE t (n int)"))
+        redis_locks.once("a", lambda: opened.execute(sa.text("INSERT INTO t VALUES (1)")).rowcount)
+        with pytest.raises(sa.exc.DataError), opened.begin_nested() if has_savepoint else contextlib.nullcontext():
+            opened.execute(sa.text("SELECT 1 / 0"))
+        opened.commit()
+    with contextlib.nullcontext() if has_savepoint else pytest.raises(fencepost.NoResult):
+        assert redis_locks.once("a", pytest.fail) == 1

@@ -16,7 +16,7 @@ import sqlalchemy as sa
 from conftest import until
 from shops import Order
 from sqlalchemy.orm import Session
-from test_kept_locks import engine, impatient, locks, total  # noqa: F401
+from test_kept_locks import ADD, engine, impatient, locks, total, writer  # noqa: F401
 
 import fencepost
 
@@ -150,3 +150,15 @@ def test_the_next_job_of_a_thread_is_another_owner(locks: fencepost.Locks, sessi
         session.commit()
         pool.submit(second.acquire).result().release()
     assert not locks.states()
+
+
+@pytest.mark.parametrize("reader", ["same", "other", "elsewhere"])
+def test_a_second_entry_warns_if_it_cannot_see_the_writes_of_the_first(
+    locks: fencepost.Locks, writer: Any, engine: sa.Engine, reader: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    with locks.lock("a"):
+        writer.execute(ADD)
+    with locks.lock("a"), Session(engine if reader == "other" else sa.create_engine("sqlite://")) as other:
+        for _ in range(2):
+            (writer if reader == "same" else other).execute(sa.select(1))
+    assert caplog.text.count("does not see the uncommitted writes") == (reader == "other")

@@ -162,6 +162,8 @@ class Work:
     """
 
     is_over = False
+    earlier: Sequence[Transaction] = ()
+    """If the work has borrowed a kept lock, the transactions for which that is kept."""
 
     def __init__(self, name: str) -> None:
         self.name = name

@@ -23,6 +23,7 @@ from fencepost.errors import Lost
 _of_sessions: WeakKeyDictionary[Any, list[_SessionTransaction]] = WeakKeyDictionary()
 _of_connections: WeakValueDictionary[int, _ConnectionTransaction] = WeakValueDictionary()
 """By the id of the pool's proxy of the connection, which is all that a dialect gets."""
+_after_errors: WeakSet[Any] = WeakSet()
 _wrapped_dialects: WeakSet[Any] = WeakSet()
 
 
@@ -59,6 +60,37 @@ def of_connection(connection: Any) -> Transaction:
     return watched
 
 
+def note_error(context: Any) -> None:
+    """Note that a statement has failed, which on PostgreSQL aborts its transaction."""
+    if context.connection is not None and context.connection.dialect.name == "postgresql":
+        _after_errors.add(context.connection)
+
+
+def note_if_aborted(connection: Any, session: Any) -> None:
+    """Call this before a commit. PostgreSQL rolls an aborted transaction back instead, and reports no error."""
+    if connection not in _after_errors:
+        return
+    watched: list[Transaction] = [*(_of_sessions.get(session, ()) if session is not None else ())]
+    watched.extend(filter(None, [_of_connections.get(id(connection.connection))]))
+    try:
+        if watched:
+            connection.exec_driver_sql("SELECT 1")
+    except Exception:
+        for each in watched:
+            each.is_undone = True
+    finally:
+        _after_errors.discard(connection)
+
+
+def is_hidden_from(transaction: Transaction, connection: Any, session: Any) -> bool:
+    """Return whether the writes of a transaction are in the database of this connection, which cannot see them yet."""
+    if not (isinstance(transaction, (_SessionTransaction, _ConnectionTransaction)) and transaction.is_open()):
+        return False
+    owner = transaction.owner()
+    bind = getattr(owner, "bind", owner)
+    return owner is not session and bind is not connection and getattr(bind, "engine", None) is connection.engine
+
+
 class _SessionTransaction(Transaction):
     """The transaction of a session, as seen from the savepoint in which the work has ended."""
 
@@ -66,7 +98,7 @@ class _SessionTransaction(Transaction):
 
     def __init__(self, session: Any, level: Any) -> None:
         super().__init__()
-        self._session = ref(session)
+        self.owner = ref(session)
         self.levels: list[ref[Any]] = []
         """The savepoints around the writes, and last the transaction. The rollback of any of them undoes the writes."""
         while level is not None:
@@ -74,7 +106,7 @@ class _SessionTransaction(Transaction):
             level = level.parent
 
     def is_open(self) -> bool:
-        return super().is_open() and self._session() is not None
+        return super().is_open() and self.owner() is not None
 
     def note_commit(self) -> None:
         self._has_just_committed = True
@@ -94,6 +126,7 @@ class _ConnectionTransaction(Transaction):
 
     def __init__(self, connection: Any) -> None:
         super().__init__()
+        self.owner = ref(connection)
         self._transaction = ref(connection.get_transaction())
         if connection.dialect not in _wrapped_dialects:
             _wrapped_dialects.add(connection.dialect)

@@ -16,8 +16,10 @@ from weakref import WeakKeyDictionary, WeakSet, ref
 from fencepost._checks import open_transactions
 from fencepost._checks.open_transactions import Framework, Transaction, Work
 from fencepost._frameworks import sqlalchemy_ends, sqlalchemy_scopes
+from fencepost._masking import masked
 from fencepost._runtime.callers import is_current, running
 from fencepost._runtime.import_hooks import after_import
+from fencepost._runtime.logs import logger
 from fencepost._runtime.waiting_tasks import worker
 
 _WRITE = re.compile(
@@ -174,6 +176,8 @@ def _watch_connections(sqlalchemy: Any) -> None:
         _inspect = sqlalchemy.inspect
         SQLALCHEMY.is_recording = True
         sqlalchemy.event.listen(sqlalchemy.engine.Engine, "after_cursor_execute", _note_statement)
+        sqlalchemy.event.listen(sqlalchemy.engine.Engine, "handle_error", sqlalchemy_ends.note_error)
+        sqlalchemy.event.listen(sqlalchemy.engine.Engine, "commit", _note_commit)
 
 
 def _watch_sessions(orm: Any) -> None:
@@ -217,10 +221,21 @@ def _note_owner(session: Any, _transaction: object, connection: Any) -> None:
     _sessions[connection] = ref(session)
 
 
+def _note_commit(connection: Any) -> None:
+    sqlalchemy_ends.note_if_aborted(connection, session_of(connection))
+
+
 def _note_statement(connection: Any, _cursor: object, statement: str, *_: object) -> None:
-    for writes in _current_writes():
+    for work in Work.current():
         # The session's transaction may have begun before the lock, in another thread.
-        session = session_of(connection)
+        writes, session = _writes(work), session_of(connection)
+        if work.earlier and any(sqlalchemy_ends.is_hidden_from(each, connection, session) for each in work.earlier):
+            work.earlier = ()
+            logger.warning(
+                "%s is entered again with another session, which does not see the uncommitted writes that were made "
+                "under it, so an update may be lost; commit first, or use the same session",
+                masked(repr(work.name)),
+            )
         use = None if session is None else writes.use(session)
         if not (_WRITE.match(statement) and connection.in_transaction() and not is_autocommit(connection)):
             continue

@@ -62,7 +62,7 @@ class Keeper:
         self.names = names
         self.work = work
         self.chain = work.chain
-        self._transactions: list[Transaction] = []
+        self.transactions: list[Transaction] = []
 
     @property
     def is_kept(self) -> bool:
@@ -76,8 +76,8 @@ class Keeper:
     def keep(self, transactions: Sequence[Transaction], *, has_failed: bool = False) -> None:
         """Stay held until these transactions have ended. The caller must then call `leave`."""
         with self.guard:
-            for transaction in set(transactions).difference(self._transactions):
-                self._transactions.append(transaction)
+            for transaction in set(transactions).difference(self.transactions):
+                self.transactions.append(transaction)
                 transaction.watchers.append(self)
             self._has_only_failed_work &= has_failed
             if self.is_kept:
@@ -136,7 +136,7 @@ class Keeper:
         return [worker for each in self.chain if (worker := each()) and not has_ended(worker)]
 
     def _awaits_transactions(self) -> bool:
-        return self._is_waiting and any(each.is_open() for each in self._transactions)
+        return self._is_waiting and any(each.is_open() for each in self.transactions)
 
     def _end(self, wait: Wait | None) -> None:
         raise NotImplementedError
@@ -147,7 +147,7 @@ class Keeper:
         self.watched.discard(self)
 
     def _end_with_request(self) -> None:
-        if any(each.is_open() and not isinstance(each, _UnseenWrites) for each in self._transactions):
+        if any(each.is_open() and not isinstance(each, _UnseenWrites) for each in self.transactions):
             logger.error("%s ends with its request, which has not committed its writes; commit them", self)
         self.stop_waiting()
 
@@ -180,7 +180,7 @@ class Keeper:
             if not self.users:
                 logger.warning("%s ends although the writes of its failed work are uncommitted; roll them back", self)
             self.stop_waiting()
-        elif late := [each for each in self._transactions if each.is_open() and each not in self._warned_of]:
+        elif late := [each for each in self.transactions if each.is_open() and each not in self._warned_of]:
             self._warned_of.update(late)  # a batch may keep thousands of locks
             logger.warning("%s stays held, since the writes of its work are still uncommitted; commit them", self)
 

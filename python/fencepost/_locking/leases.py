@@ -66,6 +66,8 @@ class BaseLease(Hold):
             self._work = Work(request._names[0])
         if loan:
             self._keeper = loan.keeper
+            if self._work:
+                self._work.earlier = loan.keeper.transactions[:]
         elif self._work:
             self._keeper = LockKeeper(request._client, request._names, self._work, native)
         super().__init__(request._client, request._names, request._share, caller)

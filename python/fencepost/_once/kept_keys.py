@@ -33,10 +33,10 @@ class KeyKeeper(Keeper):
                 keeper.stop_waiting()
 
     def _awaits_transactions(self) -> bool:
-        return super()._awaits_transactions() and not any(each.is_undone for each in self._transactions)
+        return super()._awaits_transactions() and not any(each.is_undone for each in self.transactions)
 
     def _end(self, wait: Wait | None) -> None:
-        is_committed = all(each.is_committed for each in self._transactions)
+        is_committed = all(each.is_committed for each in self.transactions)
         if not is_committed:
             logger.error("%s stays taken without a result, since its writes have not committed", self)
         try:

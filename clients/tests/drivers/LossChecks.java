@@ -45,6 +45,17 @@ final class LossChecks {
         }
     }
 
+    /** By default, this pool never tests a connection. */
+    @Test
+    void tomcatPool() throws Exception {
+        Shop.createOrders("orders/{id}");
+        var pool = new org.apache.tomcat.jdbc.pool.DataSource();
+        pool.setDriverClassName("org.postgresql.Driver");
+        pool.setUrl("jdbc:" + Shop.URL);
+        pool.setMaxActive(1);
+        loseDuring((options, work) -> locks.fenced(pool, FIRST, options, work), db -> Shop.addOne(db, 1));
+    }
+
     @Test
     void workThatWaitsForItself() throws Exception {
         Shop.createOrders("orders/{id}");

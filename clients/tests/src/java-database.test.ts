@@ -10,12 +10,13 @@ import { type Jvm, junit } from "./junit.js";
 import { eventually, Server, Servers } from "./servers.js";
 
 /** Without Spring on the class path, the client uses plain JDBC. */
-const JDBC = ["spring/HikariCP.jar", "spring/slf4j-api.jar", "spring/slf4j-nop.jar"];
+const JDBC = ["HikariCP", "slf4j-api", "slf4j-nop", "tomcat9-jdbc", "tomcat9-juli"].map((name) => `spring/${name}.jar`);
 const SPRING = ["spring/*", "hibernate/*"];
 
 const WITH_BOTH = {
   "LossChecks.workThatWaitsForItself": "a loss ends fenced work that waits for its own row",
   "LossChecks.lossAfterCall": "a loss after fenced leaves the connection to its next user",
+  "LossChecks.tomcatPool": "the pool of Tomcat replaces the connection that a loss has closed",
   "LossChecks.stop": "a leader that is told to stop can still commit",
   "FencedStepChecks.requests": "fenced needs three requests for any number of rows",
   "FencedStepChecks.cuts": "the database agrees with the outcome of fenced, wherever its connection is cut",

@@ -18,6 +18,8 @@ final class LossAbort implements AutoCloseable {
     private final Connection pooled;
     /** Another thread can close this one, whatever the pool's or the ORM's proxy allows. */
     private final Connection direct;
+    /** Tomcat's pool would hand out the closed connection for ever, unless we tell it. Null with other pools. */
+    private final Object tomcatEntry;
     private final Runnable listener = this::abort;
     /** The monitor guards it, so no abort is under way when the connection goes to its next user. */
     private boolean isArmed = true;
@@ -27,6 +29,7 @@ final class LossAbort implements AutoCloseable {
         this.held = held;
         this.pooled = transaction.connection();
         this.direct = Jdbc.identityOf(pooled) instanceof Connection own ? own : pooled;
+        this.tomcatEntry = tomcatEntryOf(pooled);
         transaction.beforeEnd(this::disarm);
         held.leases().forEach(lease -> lease.lossListeners.add(listener));
     }
@@ -46,10 +49,24 @@ final class LossAbort implements AutoCloseable {
             // Work that has reached the connection through a statement and closed it has returned it to the pool.
             if (isArmed && !pooled.isClosed()) {
                 direct.abort(Runnable::run);
+                if (tomcatEntry != null) {
+                    tomcatEntry.getClass().getMethod("setDiscarded", boolean.class).invoke(tomcatEntry, true);
+                }
             }
+        } catch (ReflectiveOperationException error) {
+            Log.warn("fenced has closed its connection after a loss, but Tomcat's pool may hand it out again; turn on "
+                    + "the pool's testOnBorrow", error);
         } catch (SQLException | RuntimeException error) {
             Log.warn("fenced has lost its lease, but cannot close its connection, so its rows stay locked until the "
                     + "work ends", error);
+        }
+    }
+
+    private static Object tomcatEntryOf(Connection pooled) {
+        try {
+            return pooled.unwrap(Class.forName("org.apache.tomcat.jdbc.pool.PooledConnection"));
+        } catch (ClassNotFoundException | SQLException | RuntimeException anotherPool) {
+            return null;
         }
     }
 }

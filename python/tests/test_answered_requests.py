@@ -17,6 +17,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from web import request, serving
 
 import fencepost
+from fencepost.testing import MemoryStore
 
 REQUESTS = 6
 
@@ -252,3 +253,15 @@ def test_a_background_task_that_needs_more_locks_undoes_no_write(site: Site, pla
 
     site.app.post("/", dependencies=[Depends(site.awaited), *site.lock_in(place, "block")])(endpoint)
     site.expect(1, requests=1)
+
+
+def test_the_loss_of_a_key_after_the_response_undoes_no_write(
+    fencepost_store: MemoryStore, site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
+    async def endpoint(session: Annotated[Any, Depends(site.awaited)], background: BackgroundTasks) -> None:
+        await site.locks.aio.once("a", lambda: session.run_sync(add))
+        background.add_task(fencepost_store.end_lease, "once/a")
+
+    site.app.post("/")(endpoint)
+    site.expect(1, requests=1)
+    assert "so it still commits" in caplog.text

@@ -15,6 +15,7 @@ from sqlalchemy.orm import Session
 from test_kept_locks import ADD, engine, locks, total, writer  # noqa: F401
 
 import fencepost
+from fencepost.testing import MemoryStore
 
 
 @pytest.mark.quick
@@ -24,6 +25,14 @@ def test_a_retry_in_the_same_transaction_gets_no_result_that_was_undone(locks: f
         raise KeyError
     with pytest.raises(fencepost.NoResult):
         locks.once("a", pytest.fail)
+
+
+@pytest.mark.quick
+def test_no_commit_follows_the_loss_of_a_key(fencepost_store: MemoryStore, writer: Any) -> None:
+    fencepost_store.locks.once("a", lambda: writer.execute(ADD).rowcount)
+    fencepost_store.end_lease("once/a")
+    with pytest.raises(fencepost.Lost):
+        writer.commit()
 
 
 @pytest.mark.parametrize("end", ["", "locks.close()", "asyncio.run(locks.aio.close())"])

@@ -98,11 +98,13 @@ class Keeper:
         self.end_if_due(None)
 
     def loss(self) -> Lost | None:
-        """Return the loss, if one is known."""
-        return None
+        """Return the loss, if there is one."""
+        raise NotImplementedError
 
     def check_commit(self) -> None:
-        """Raise if the transactions must not commit."""
+        """Raise after a loss, since the next holder may have read the old rows."""
+        if not self.is_over and (loss := self.loss()) and not self._excuse_if_answered(loss):
+            raise Lost(f"{loss}; the transaction cannot commit the writes that were made under it", lock=loss.lock)
 
     def end_if_due(self, wait: Wait | None) -> None:
         """End if the last user and transaction have ended. Without `wait`, locks are released in the background."""
@@ -130,6 +132,13 @@ class Keeper:
             with self.guard:
                 self._forget()
             self._end(None)
+        return True
+
+    def _excuse_if_answered(self, loss: Lost) -> bool:
+        """If the response has begun, log the loss and return True, so that the commit goes ahead."""
+        if not is_answered(self.request):
+            return False
+        logger.error("%s; its request is answered, so it still commits, and another holder may overwrite that", loss)
         return True
 
     def _workers(self) -> list[Any]:
@@ -247,16 +256,9 @@ class LockKeeper(Keeper):
                 "and keep it from finishing; commit inside the lock, and in a dependency, use `locks.aio.lock`"
             )
 
-    def check_commit(self) -> None:
-        """Raise after a loss, since the next holder may have read the old rows."""
-        if not self.is_over and (loss := self.loss()) and not self._excuse_if_answered(loss):
-            raise Lost(f"{loss}; the transaction cannot commit the writes that were made under it", lock=loss.lock)
-
     def _excuse_if_answered(self, loss: Lost) -> bool:
-        """If the response has begun, log the loss, give up the locks and return True, so that the commit goes ahead."""
-        if not is_answered(self.request):
+        if not super()._excuse_if_answered(loss):
             return False
-        logger.error("%s; its request is answered, so it still commits, and another holder may overwrite that", loss)
         self._forget()
         self.native.abandon()
         return True
@@ -283,7 +285,7 @@ class _UnseenWrites(Transaction):
     """Stands for the writes of an endpoint that we could not watch. It never ends, so the request ends the lock."""
 
 
-def loss_of(native: _native.Lease) -> Lost | None:
+def loss_of(native: _native.Lease | _native.Work) -> Lost | None:
     """Return the error of a lease that has ended, or None."""
     try:
         native.check()

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from fencepost import _native
 from fencepost._checks.open_transactions import Wait, Work
-from fencepost._locking.keepers import Keeper
+from fencepost._locking.keepers import Keeper, loss_of
 from fencepost._runtime import process, waiting_tasks
 from fencepost._runtime.logs import logger
 from fencepost._runtime.native_calls import run
-from fencepost.errors import Error
+from fencepost.errors import Error, Lost
 
 
 class KeyKeeper(Keeper):
@@ -21,6 +21,10 @@ class KeyKeeper(Keeper):
         self._claim = claim
         self.payload = payload
         self.text = text
+
+    def loss(self) -> Lost | None:
+        """Return the loss of the key, after which another client may have done the work again."""
+        return loss_of(self._claim)
 
     @classmethod
     def end_before_close(cls, client: _native.Client | None = None) -> None:

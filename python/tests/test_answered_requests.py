@@ -3,7 +3,9 @@
 import asyncio
 import contextlib
 import itertools
+import time
 from collections.abc import AsyncIterator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, Any
 
 import anyio
@@ -265,3 +267,23 @@ def test_the_loss_of_a_key_after_the_response_undoes_no_write(
     site.app.post("/")(endpoint)
     site.expect(1, requests=1)
     assert "so it still commits" in caplog.text
+
+
+@pytest.mark.parametrize("way", ["run_in_executor", "submit"])
+def test_a_write_in_a_pools_thread_is_stored(site: Site, way: str) -> None:
+    given = Annotated[Any, Depends(site.blocking)]
+
+    async def awaited(session: given) -> None:
+        async with site.locks.aio.lock("a", wait=20):
+            await asyncio.get_running_loop().run_in_executor(None, add, session)
+
+    def blocking(session: given) -> None:
+        with ThreadPoolExecutor() as pool, site.locks.lock("a", wait=20):
+            pool.submit(add, session).result()
+
+    sa.event.listen(site.engine, "commit", lambda _: time.sleep(0.05))  # the next holder would read before it
+    site.app.post("/")(blocking if way == "submit" else awaited)
+    statuses = asyncio.run(site.serve(REQUESTS))
+    assert (site.errors, statuses) == ([], [b"200"] * REQUESTS)
+    with site.engine.connect() as connection:
+        assert connection.scalar(sa.select(Counter.count)) == REQUESTS

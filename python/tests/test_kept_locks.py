@@ -195,6 +195,48 @@ def test_a_lease_that_is_taken_for_a_task_sees_its_writes(locks: fencepost.Locks
     assert locks.states()
 
 
+@pytest.mark.parametrize("way", ["await", "wait_for", "gather", "result_in_task", "result"])
+def test_a_pools_job_writes_for_the_holder_that_waits(locks: fencepost.Locks, engine: sa.Engine, way: str) -> None:
+    """`add` sends nothing, so the job could be over before its caller has begun to wait."""
+
+    async def in_task() -> None:
+        async with locks.aio.lock("a"):
+            if way == "result_in_task":
+                return pool.submit(session.add, Order(id=43, total=0)).result()
+            job: Any = asyncio.get_running_loop().run_in_executor(None, session.add, Order(id=43, total=0))
+            await (job if way == "await" else asyncio.gather(job) if way == "gather" else asyncio.wait_for(job, 60))
+
+    for _ in range(20):
+        with Session(engine) as session, ThreadPoolExecutor() as pool:
+            if way == "result":
+                with locks.lock("a"):
+                    pool.submit(session.add, Order(id=43, total=0)).result()
+            else:
+                asyncio.run(in_task())
+            assert locks.states()
+        assert not locks.states()
+
+
+@pytest.mark.parametrize("way", ["await", "result"])
+def test_a_pools_job_does_not_write_for_another_holder(locks: fencepost.Locks, engine: sa.Engine, way: str) -> None:
+    async def hold(is_held: asyncio.Event, may_end: asyncio.Event) -> None:
+        async with locks.aio.lock("a"):
+            is_held.set()
+            await may_end.wait()
+
+    async def main() -> None:
+        holder = asyncio.ensure_future(hold(is_held := asyncio.Event(), may_end := asyncio.Event()))
+        await is_held.wait()
+        job = pool.submit(session.execute, ADD)
+        await asyncio.wrap_future(job) if way == "await" else job.result()
+        may_end.set()
+        await holder
+
+    with Session(engine) as session, ThreadPoolExecutor() as pool:
+        asyncio.run(main())
+        assert not locks.states()
+
+
 def test_a_task_that_runs_beside_the_committer_waits_for_the_commit(locks: fencepost.Locks, engine: sa.Engine) -> None:
     async def add() -> None:
         with Session(engine) as session:

@@ -13,15 +13,19 @@ because that would roll back writes that the client believes to be stored.
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import contextlib
+import threading
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextvars import ContextVar
 from typing import Any, Protocol, TypeVar
-from weakref import ref
+from weakref import WeakKeyDictionary, ref
 
 from fencepost import _native
 from fencepost._runtime import waiting_tasks
 from fencepost._runtime.callers import has_ended
+from fencepost._runtime.job_waiters import waiter_of_job
+from fencepost._runtime.thread_pools import pool_job
 from fencepost.errors import Invalid
 
 UNLESS_NO_ROWS = "if it protects no rows, pass `in_transaction=True`"
@@ -153,12 +157,15 @@ frameworks: list[Framework] = []
 _works: ContextVar[tuple[ref[Work], ...]] = ContextVar("fencepost.works", default=())
 _own_transactions: ContextVar[tuple[Callable[[], bool], ...]] = ContextVar("fencepost.own_transactions", default=())
 """For each `fenced` or `transaction_once` around the running code, whether its commit is still to come."""
+_all_works: set[ref[Work]] = set()
+_works_of_jobs: WeakKeyDictionary[Any, Sequence[ref[Work]]] = WeakKeyDictionary()
 
 
 class Work:
     """The code that runs under one lock or key, including the tasks and threads that inherit its context.
 
-    The context refers to this object only weakly, so recording stops when the lease is dropped.
+    A pool's job inherits nothing, but belongs to the work that waits for it. The context refers to this object only
+    weakly, so recording stops when the lease is dropped.
     """
 
     is_over = False
@@ -169,7 +176,8 @@ class Work:
         self.name = name
         self.records: dict[Framework, Any] = {}
         """What each framework has recorded about this work."""
-        self._ref = own = ref(self)
+        self._ref = own = ref(self, _all_works.discard)
+        self._thread = threading.get_ident()
         self.chain: list[ref[Any]] = []
         """The worker that has taken the lock, and the tasks that waited for it. Any of them may use the lease."""
 
@@ -180,12 +188,35 @@ class Work:
         for framework in frameworks:
             if framework.is_recording:
                 self.chain = self.chain or list(map(ref, waiting_tasks.chain(join)))
+                _all_works.add(own)
                 framework.begin(self)
 
     @staticmethod
     def current() -> list[Work]:
         """Return all work that the running code belongs to."""
-        return [work for each in _works.get() if (work := each()) and not work.is_over]
+        works = dict.fromkeys(each() for each in (*_works.get(), *Work._waiting_for_job()))
+        return [work for work in works if work and not work.is_over]
+
+    @staticmethod
+    def _waiting_for_job() -> Sequence[ref[Work]]:
+        if not (_all_works and isinstance(job := pool_job(), concurrent.futures.Future)):
+            return ()
+        if job not in _works_of_jobs:
+            waiter = waiter_of_job(job)
+            if isinstance(waiter, int):
+                _works_of_jobs[job] = [each for each in _all_works.copy() if (work := each()) and work._runs_in(waiter)]
+            else:
+                _works_of_jobs[job] = waiter.get(_works, ()) if waiter else ()
+        return _works_of_jobs[job]
+
+    def _runs_in(self, thread: int) -> bool:
+        """Return whether the worker that has taken the lock is the one that occupies this thread now."""
+        taker = self.chain[0]()
+        if thread != self._thread or taker is None or has_ended(taker):
+            return False
+        if isinstance(taker, asyncio.Task):
+            return asyncio.current_task(taker.get_loop()) is taker
+        return getattr(taker, "gr_frame", None) is None  # only a suspended greenlet has one
 
     def is_inherited(self) -> bool:
         """Return whether the running code belongs to this work, or did so until its end."""

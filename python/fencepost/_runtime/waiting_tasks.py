@@ -22,7 +22,7 @@ from fencepost._runtime.thread_pools import is_in_to_thread, pool_job, warn_if_j
 
 _HARM = "a lock that one task or thread takes for another may end before the commit"
 # A pool's thread can begin its job before the task has begun to wait for it.
-_SECONDS_FOR_TASK = 1
+SECONDS_FOR_TASK = 1
 _MAX_FUTURES_BETWEEN = 3
 _jobs_seen: WeakSet[Any] = WeakSet()
 
@@ -42,7 +42,7 @@ def chain(in_context: Callable[[], object] | None = None) -> list[Any]:
         warn_if_job_is_hidden(found[0], _HARM)
         return found
     _let_task_begin_to_wait(found[0])
-    while (waiter := _waiter(found[-1])) and waiter[0] not in found:
+    while (waiter := waiter_of(found[-1])) and waiter[0] not in found:
         task, context = waiter
         found.append(task)
         if in_context:
@@ -57,15 +57,20 @@ def is_in_task_group(task: object) -> bool:
     return any(module.startswith(("asyncio.taskgroups", "anyio.")) for module in modules)
 
 
-def _waiter(future: object, depth: int = _MAX_FUTURES_BETWEEN) -> tuple[asyncio.Task[Any], Context] | None:
+def waiter_of(future: object, depth: int = _MAX_FUTURES_BETWEEN) -> tuple[asyncio.Task[Any], Context] | None:
+    """Return the task that awaits a future or a pool's job, with the context of that task."""
     for callback, context in _callbacks(future):
         if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
             return task, context
-        for each in _captured(callback) if depth else ():
-            is_relay = isinstance(each, asyncio.Future) and not isinstance(each, asyncio.Task) and each is not future
-            if is_relay and (found := _waiter(each, depth - 1)):
-                return found
-    return None
+    return next(filter(None, (waiter_of(each, depth - 1) for each in relays(future))), None) if depth else None
+
+
+def relays(future: object) -> Iterator[asyncio.Future[Any]]:
+    """Yield the futures to which its callbacks will pass its result."""
+    for callback, _ in _callbacks(future):
+        for each in _captured(callback):
+            if isinstance(each, asyncio.Future) and not isinstance(each, asyncio.Task) and each is not future:
+                yield each
 
 
 def _callbacks(future: object) -> list[tuple[Any, Any]]:
@@ -86,7 +91,7 @@ def _let_task_begin_to_wait(job: Any) -> None:
     if isinstance(job, asyncio.Task) or not hasattr(job, "add_done_callback") or job in _jobs_seen:
         return
     _jobs_seen.add(job)  # its task may have been cancelled, which must not delay each lock
-    deadline = time.monotonic() + _SECONDS_FOR_TASK
+    deadline = time.monotonic() + SECONDS_FOR_TASK
     is_for_task = isinstance(job, asyncio.Future) or is_in_to_thread()
-    while is_for_task and not _waiter(job) and time.monotonic() < deadline:
+    while is_for_task and not waiter_of(job) and time.monotonic() < deadline:
         time.sleep(0.001)

@@ -81,6 +81,7 @@ const NOT_RUN: &[(&str, &str)] = &[
     ("Fencepost.open(", CLIENTS),
     ("transactionOnce(", CLIENTS),
     ("await transactionLock(", CLIENTS),
+    ("implements MigrationInterface", SCHEMA_TOOLS),
     ("model Order {", "scripts/testing/test-clients gives Prisma this model"),
     ("function adapterFor(", "scripts/testing/test-clients runs the shared cases with this adapter"),
     ("from \"prom-client\"", CLIENTS),

@@ -14,7 +14,10 @@ use std::{path::Path, process::Stdio, time::Duration};
 
 use fencepost::LocksBuilder;
 use fencepost_core::{claim::Mode, name::Namespace};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::{
+    io::retry_on_intr,
+    process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid},
+};
 use serde::de::DeserializeOwned;
 use tokio::{
     io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines},
@@ -194,9 +197,13 @@ impl Holder {
         self.signal(Signal::CONT);
     }
 
-    /// Pauses the process.
+    /// Pauses the process, and returns once all its threads have stopped. On a busy machine, some run on long enough after
+    /// the signal to confirm an offer.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+        let pid = Pid::from_raw(self.pid().cast_signed()).expect("it runs");
+        let stopped = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(pid), stopped)).expect("a child of ours");
     }
 
     /// Ends it as `kill -9` does.

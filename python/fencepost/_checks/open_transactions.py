@@ -176,7 +176,7 @@ class Work:
         self.name = name
         self.records: dict[Framework, Any] = {}
         """What each framework has recorded about this work."""
-        self._ref = own = ref(self, _all_works.discard)
+        self._ref = own = ref(self)
         self._thread = threading.get_ident()
         self.chain: list[ref[Any]] = []
         """The worker that has taken the lock, and the tasks that waited for it. Any of them may use the lease."""
@@ -188,7 +188,7 @@ class Work:
         for framework in frameworks:
             if framework.is_recording:
                 self.chain = self.chain or list(map(ref, waiting_tasks.chain(join)))
-                _all_works.add(own)
+                _all_works.add(ref(self, _all_works.discard))
                 framework.begin(self)
 
     @staticmethod

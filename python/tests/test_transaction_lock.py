@@ -424,8 +424,8 @@ def test_round_trips_and_commits(database: str) -> None:
         "transaction_lock": (6, 1),
         "transaction_lock with wait": (6, 1),
         # It counts transaction ids, and the function for the advance takes one more for its exception handler.
-        "several and fenced": (8, 5),
-        "lock and fenced": (7, 5),
+        "several and fenced": (9, 5),
+        "lock and fenced": (8, 5),
     }
 
 

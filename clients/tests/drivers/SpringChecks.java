@@ -119,7 +119,7 @@ final class SpringChecks extends SpringApplication {
         assertEquals("422", invite("ann", "1", "eve").substring(0, 3));
         assertEquals("400", invite("ann", "", "cy").substring(0, 3));
         assertEquals("400", invite("ann", "a\tb", "cy").substring(0, 3));
-        context.getBean(Fencepost.class).lock("once/invitation/ann/4", Options.tryOnce()); // as a slow first request does
+        context.getBean(Fencepost.class).lock("once/invitation/ann/4", Options.tryOnce()); // a slow first request
         assertEquals("409", invite("ann", "4", "cy").substring(0, 3));
         assertEquals(List.of(4), numbers("SELECT count(*) FROM mails"));
     }

@@ -25,6 +25,8 @@ const TURN: &str = "
         PERFORM take(n + 3), fencepost.release_async('fencepost', 'x', owner(n)), fencepost.give_back('fencepost', 'x', owner(n));
         ASSERT take(n + 1) LIKE '%granted%';
     END $$;
+    -- A waiter whose client was ever away counts as missing until that client announces it.
+    SELECT set_config('fencepost_session.client', '1', false);
     SELECT take(n) FROM generate_series(1, 3) AS n";
 
 /// Runs `statement`, and sums a counter of its transaction over Fencepost's tables and indexes.

@@ -44,7 +44,7 @@ fn connect(world: &World) -> TcpStream {
 #[test]
 #[ignore = "needs nginx"]
 fn the_page_and_its_requests_pass_nginx_below_a_prefix() {
-    let world = World::new();
+    let world = World::set_up(None, |config| config.no_auth = true);
     let proxy = RewritingProxy::before(&world);
     let ask = |request, rest| head_of(&TcpStream::connect(proxy.0.address()).unwrap(), request, rest);
     assert!(ask("GET /locks/", "").contains("text/html"));
@@ -56,7 +56,7 @@ fn the_page_and_its_requests_pass_nginx_below_a_prefix() {
 #[test]
 #[ignore = "needs nginx"]
 fn a_name_in_the_query_passes_nginx_unchanged() {
-    let world = World::new();
+    let world = World::set_up(None, |config| config.no_auth = true);
     let proxy = RewritingProxy::before(&world);
     for name in ["s3://bucket/key", "/a", "a/../b", "..", "a/hold", "-", "a+b &name=%2F?#ü"] {
         let _held = world.runtime.block_on(world.locks.lock(name).attempt()).unwrap();
@@ -75,7 +75,7 @@ fn a_name_in_the_query_passes_nginx_unchanged() {
 #[test]
 #[ignore = "needs nginx"]
 fn a_name_in_the_path_gets_a_warning_if_a_proxy_can_change_it() {
-    let world = World::new();
+    let world = World::set_up(None, |config| config.no_auth = true);
     let proxy = RewritingProxy::before(&world);
     let directly = |name| head_of(&connect(&world), &format!("POST /v1/locks/{name}/take"), "");
     for name in ["s3%3A%2F%2Fbucket%2Fkey", "%2Fvar%2Fa", "a%2F.%2Fb", "a%2Fb%2F"] {

@@ -248,7 +248,8 @@ describe("fenced with the features of ORMs", { timeout: 600_000 }, () => {
       await call();
       return wire.packets - before;
     };
-    await locks.fenced(pool, ORDER, () => {}); // with an older pg, a connection's first call takes one more
+    // The first call with each library tests our guard, and with an older pg, a connection's first takes one more too.
+    for (const db of [pool, drizzle(pool)]) await locks.fenced(db, ORDER, () => {});
     const rows = [ORDER, { ...ORDER, lock: "orders/2", key: { id: 2 } }];
     for (const db of [pool, drizzle(pool)]) assert.equal(await count(() => locks.fenced(db, rows, () => {})), 3);
     assert.equal(await drizzle(pool).transaction((tx) => count(() => transactionLock(tx, "a"))), 1);

@@ -39,6 +39,11 @@ run_stages() {
     [ ${#failed[@]} = 0 ] || fail "${#failed[@]} of $(($# - 1)) stages have failed. To repeat only those: $1 ${failed[*]}"
 }
 
+# project_version [CHECKOUT]
+project_version() {
+    sed -n 's/^version = "\(.*\)"/\1/p' "${1:-.}/Cargo.toml"
+}
+
 # The version in Cargo.toml, or a later one.
 need_rust() {
     local wanted present
